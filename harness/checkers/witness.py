@@ -117,3 +117,14 @@ def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
         found.append(Witness(operations=evidence["contradicted_by"], edges=edges))
     return found
+
+
+def holds(evidence: Mapping[str, Any]) -> Sequence[str]:
+    """Return the strongest models or levels that were found to hold, if the evidence has them."""
+    found = evidence.get("holds")
+    return found if isinstance(found, list) else []
+
+
+def witness_size(evidence: Mapping[str, Any]) -> int | None:
+    """Return how many operations show the violation, at least; None if no evidence has them."""
+    return min((len(witness.operations) for witness in witnesses(evidence)), default=0) or None

@@ -24,13 +24,15 @@ from harness.formats.folders import histories, is_run
 from harness.history.operations import History
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
-from harness.report.histories import Shown, write_histories
-from harness.report.junit import Suite, write_junit
 from harness.results import find_run
 from harness.verdicts import UNKNOWN, worst_code
 
+# Runs and pages are imported where they are asked for: they take longer to load than most files
+# take to check.
 if TYPE_CHECKING:
     from harness.campaign import Judged
+    from harness.checkers.witness import Witness
+    from harness.report.histories import Shown
 
 
 @click.command(name="check", cls=Command)
@@ -151,8 +153,12 @@ def command(
     elif form is None:
         print_table(judging.rows)
     if report is not None and how is not None:
+        from harness.report.histories import write_histories
+
         write_histories(report, how.model, judging.shown)
     if junit is not None:
+        from harness.report.junit import Suite, write_junit
+
         write_junit(junit, [Suite(name=row.file, results=row.results) for row in judging.rows])
     return worst_code([row.exit_code for row in judging.rows])
 
@@ -186,8 +192,8 @@ class _Judging:
             if alone:
                 raise
             row = failed(str(path), str(e))
-            verdict = Verdict(valid=UNKNOWN, why=str(e))
-            self.shown.append(Shown(str(path), verdict, Recorded(History()), failed=True))
+            if self._report is not None:
+                self._show(path, Verdict(valid=UNKNOWN, why=str(e)), None)
         for warning in row.results.warnings:
             live(f"warning: {warning}\n")
         live("")
@@ -201,24 +207,34 @@ class _Judging:
         if how is None:
             run = _judged_again(path)
             if self._report is not None:
-                from harness.report.page import write_report  # as `campaign`, below
+                from harness.report.page import write_report
 
                 write_report(self._report, run.record, run.results, run.recorded)
             return Row(file=str(path), results=run.results, operations=len(run.recorded.pairs))
         found = (check_all if how.model == ALL else check_file)(path, how)
         verdict = found.verdict
         if self._report is not None:
-            its = Shown(str(path), verdict, found.recorded, orders=orders(found))
-            self.shown.append(its)
+            self._show(path, verdict, found.recorded, orders(found))
         results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
                           claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip
         lines = model_lines(verdict)
         lines += explanation_lines(verdict) if self._explain else []
         return Row(file=str(path), results=results, operations=found.operations, explanation=lines)
 
+    def _show(
+        self, path: Path, verdict: Verdict, recorded: Recorded | None, its: Sequence[Witness] = ()
+    ) -> None:
+        """Keep a history for the page. `recorded`: None if it could not be judged; `its`: orders
+        that explain it."""
+        from harness.report.histories import Shown
+
+        failed = recorded is None
+        some = Recorded(History()) if recorded is None else recorded
+        self.shown.append(Shown(str(path), verdict, some, failed=failed, orders=its))
+
 
 def _judged_again(path: Path) -> Judged:
-    from harness import campaign  # takes longer to load than most files take to check
+    from harness import campaign
 
     try:
         return campaign.judge_again(find_run(path))

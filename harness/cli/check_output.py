@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.checkers.witness import witnesses
+from harness.checkers.witness import holds, witness_size, witnesses
 from harness.cli.text import COLOUR
 from harness.history.record import Results
 from harness.printing import Styled, as_shown, echo, echo_data
-from harness.report.histories import holds, witness_size
 from harness.verdicts import USAGE, WORDS
 
 NUMBERS: Final = (2, 4)  # columns of the table

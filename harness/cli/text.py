@@ -17,8 +17,6 @@ from harness.cli.stdout import Lasting as Lasting  # was made here
 from harness.history.record import Results, RunRecord
 from harness.history.wording import named
 from harness.printing import Styled, as_line, command_line, echo
-from harness.report.data import lost_writes
-from harness.report.scope import lines
 from harness.results import Run
 from harness.spec import APPLICATION
 from harness.verdicts import WORDS
@@ -108,6 +106,9 @@ def _fitting(line: str) -> str:
 
 def print_verdict(results: Results, folder: Run, record: RunRecord) -> None:
     """Print the verdict, its reason, the path of the report, the commands that repeat the run."""
+    from harness.report.data import lost_writes  # here, as `harness check` has no need of it
+    from harness.report.scope import lines
+
     spec = record.spec
     _print_run(results, record)
     if results.headline is not None:

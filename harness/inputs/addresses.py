@@ -16,10 +16,13 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, quote, unquote
 
 from harness.errors import UsageError
-from harness.host import Address
+
+if TYPE_CHECKING:  # asyncio takes longer to load than most files take to check
+    from harness.host import Address
 
 PORT = 6379
 SCHEMES = {"redis": False, "valkey": False, "rediss": True, "valkeys": True, "unix": False}

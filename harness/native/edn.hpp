@@ -4,10 +4,14 @@
 #pragma once
 #include <algorithm>
 #include <array>
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
+
+#include "json.hpp"
+#include "written.hpp"
 
 namespace harness {
 
@@ -15,23 +19,26 @@ class EdnToJson {
  public:
   // Keywords have two quotes instead of a colon, so that the result is a little longer.
   // `indices`: whether operations keep their `:index`.
-  explicit EdnToJson(std::string_view text, bool indices) : text_(text), indices_(indices) {
-    out_.reserve(text.size() + text.size() / 4);  // pages that are not used cost nothing
-  }
+  explicit EdnToJson(std::string_view text, bool indices)
+      : begin_(text.data()),
+        end_(begin_ + text.size()),
+        indices_(indices),
+        out_(text.size() + text.size() / 4) {}
 
   // `passed`: told how much of the text was read.
   template <typename Passed>
-  std::optional<std::string> lines(Passed passed) {
-    while (skip_space()) {
-      passed(at_);
-      if (text_[at_] == '[' || text_[at_] == '(') {
-        char closing = text_[at_++] == '[' ? ']' : ')';
-        while (skip_space() && text_[at_] != closing) {
-          if (!line()) return std::nullopt;
-          passed(at_);
+  std::optional<Written> lines(Passed passed) {
+    const char* at = begin_;
+    while ((at = after_space(at)) != end_) {
+      passed(at - begin_);
+      if (*at == '[' || *at == '(') {
+        char closing = *at++ == '[' ? ']' : ')';
+        while ((at = after_space(at)) != end_ && *at != closing) {
+          if (!(at = line(at))) return std::nullopt;
+          passed(at - begin_);
         }
-        if (at_++ >= text_.size()) return std::nullopt;
-      } else if (!line()) {
+        if (at++ == end_) return std::nullopt;
+      } else if (!(at = line(at))) {
         return std::nullopt;
       }
     }
@@ -41,171 +48,170 @@ class EdnToJson {
  private:
   static constexpr int DEPTH_MAX = 200;
   static constexpr size_t DIGITS_MAX = 18;  // more may not fit into 64 bits
-  std::string_view text_;
+  const char *begin_, *end_;
   bool indices_;
-  std::string out_;
-  size_t at_ = 0;
-  int depth_ = 0;
+  Written out_;
 
-  static bool is_space(char c) { return c == ' ' || c == ',' || (c >= '\t' && c <= '\r'); }
-  static bool is_one_of(char c, std::string_view several) {
-    return several.find(c) != several.npos;
-  }
-  static constexpr std::array<bool, 256> ENDS = [] {
-    std::array<bool, 256> found{};
-    for (unsigned char c : std::string_view(" ,\t\n\v\f\r[](){}\";")) found[c] = true;
+  // Of characters. NAME: it may stand in a name, and in a string of JSON as it is.
+  enum Class : uint8_t { SPACE = 1, END = 2, NAME = 4, DIGIT = 8, LETTER = 16 };
+  static constexpr std::array<uint8_t, 256> CLASSES = [] {
+    std::array<uint8_t, 256> found{};
+    for (int c = 0x20; c < 256; c++) found[c] = c == '\\' ? 0 : NAME;
+    for (int c = '0'; c <= '9'; c++) found[c] |= DIGIT;
+    for (int c = 'a'; c <= 'z'; c++) found[c] = found[c - 'a' + 'A'] |= LETTER;
+    for (unsigned char c : std::string_view("[](){}\";")) found[c] = END;
+    for (unsigned char c : std::string_view(" ,\t\n\v\f\r")) found[c] = END | SPACE;
     return found;
   }();
-  static bool ends_token(char c) { return ENDS[static_cast<unsigned char>(c)]; }
+  static bool is_of(char c, Class its) { return CLASSES[static_cast<unsigned char>(c)] & its; }
 
-  bool line() {
+  const char* after(const char* at, Class its) const {
+    while (at != end_ && is_of(*at, its)) at++;
+    return at;
+  }
+  bool ends_token(const char* at) const { return at == end_ || is_of(*at, END); }
+
+  const char* after_space(const char* at) const {
+    while ((at = after(at, SPACE)) != end_ && *at == ';') at = std::find(at, end_, '\n');
+    return at;
+  }
+
+  void copy(const char* from, const char* to) { out_.add({from, to}, end_ - from); }
+
+  // Each of the following translates what begins at a place, and returns where that ends; nothing
+  // if it can't.
+
+  const char* line(const char* at) {
     size_t begin = out_.size();
-    if (!value() || out_[begin] != '{') return false;  // an operation is a map
-    out_ += '\n';
-    return true;
+    if (!(at = value(at, 0)) || out_.text()[begin] != '{') return nullptr;  // an operation is a map
+    out_.add('\n');
+    return at;
   }
 
-  // Returns whether there is more.
-  bool skip_space() {
-    for (; at_ < text_.size(); at_++) {
-      if (text_[at_] == ';') {
-        while (at_ < text_.size() && text_[at_] != '\n') at_++;
-        if (at_ == text_.size()) return false;
-      } else if (!is_space(text_[at_])) {
-        return true;
-      }
-    }
-    return false;
+  const char* value(const char* at, int depth) {
+    return *at == ':' ? name(at + 1) : is_of(*at, DIGIT) ? number(at) : other(at, depth);
   }
 
-  std::string_view token() {
-    size_t begin = at_;
-    while (at_ < text_.size() && !ends_token(text_[at_])) at_++;
-    return text_.substr(begin, at_ - begin);
-  }
-
-  bool value() {
-    if (!skip_space() || depth_ > DEPTH_MAX) return false;
-    switch (text_[at_]) {
+  const char* other(const char* at, int depth) {
+    if (depth > DEPTH_MAX) return nullptr;
+    switch (*at) {
       case '{':
-        return sequence('}', true);
+        return map(at + 1, depth + 1);
       case '[':
-        return sequence(']', false);
+        return list(at + 1, ']', depth + 1);
       case '(':
-        return sequence(')', false);
+        return list(at + 1, ')', depth + 1);
       case '"':
-        return string();
-      case ':':
-        at_++;
-        return name(token());
+        return string(at);
       case '#':
-        at_++;
-        if (at_ < text_.size() && text_[at_] == '{') return set();
-        if (at_ >= text_.size() || !is_letter(text_[at_])) return false;
-        token();  // a tag, which is ignored
-        return value();
+        return tagged(at + 1, depth + 1);
+      case '-':
+        return number(at);
       default:
-        return atom(token());
+        return symbol(at);
     }
   }
 
-  bool sequence(char closing, bool map) {
-    at_++;
-    depth_++;
-    out_ += map ? '{' : '[';
-    for (size_t i = 0; skip_space(); i++) {
-      if (map && i % 2 == 0 && depth_ == 1 && !indices_ && !skip_index()) return false;
-      if (text_[at_] == closing) {
-        at_++;
-        depth_--;
-        out_ += map ? '}' : ']';
-        return !map || i % 2 == 0;
-      }
-      if (i > 0) out_ += map && i % 2 ? ':' : ',';
-      if (map && i % 2 == 0 && text_[at_] != ':' && text_[at_] != '"') return false;
-      if (!value()) return false;
+  const char* map(const char* at, int depth) {
+    out_.add('{');
+    for (bool first = true;; first = false) {
+      at = after_space(at);
+      if (depth == 1 && !indices_) at = after_index(at);
+      if (at == end_) return nullptr;
+      if (*at == '}') return out_.add('}'), at + 1;
+      if (!first) out_.add(',');
+      at = *at == ':' ? name(at + 1) : *at == '"' ? string(at) : nullptr;
+      if (!at || (at = after_space(at)) == end_) return nullptr;
+      out_.add(':');
+      if (!(at = value(at, depth))) return nullptr;
     }
-    return false;
   }
 
-  // Pass `:index` and its number, if they come next. Returns whether there is more.
-  bool skip_index() {
+  const char* list(const char* at, char closing, int depth) {
+    out_.add('[');
+    for (bool first = true; (at = after_space(at)) != end_; first = false) {
+      if (*at == closing) return out_.add(']'), at + 1;
+      if (!first) out_.add(',');
+      if (!(at = value(at, depth))) break;
+    }
+    return nullptr;
+  }
+
+  // Pass `:index` and its number, if they come next.
+  const char* after_index(const char* at) const {
     constexpr std::string_view FIELD = ":index ";
-    if (!text_.substr(at_).starts_with(FIELD)) return true;
-    size_t begin = at_ + FIELD.size(), end = begin;
-    while (end < text_.size() && is_digit(text_[end])) end++;
-    if (end > begin && end < text_.size() && ends_token(text_[end])) at_ = end;
-    return skip_space();
+    if (!std::string_view(at, end_).starts_with(FIELD)) return at;
+    const char *begin = at + FIELD.size(), *end = after(begin, DIGIT);
+    return end != begin && ends_token(end) ? after_space(end) : at;
+  }
+
+  // A set, or a value with a tag, which is ignored.
+  const char* tagged(const char* at, int depth) {
+    if (at != end_ && *at == '{') return set(at + 1, depth);
+    if (at == end_ || !is_of(*at, LETTER)) return nullptr;
+    while (!ends_token(at)) at++;
+    if ((at = after_space(at)) == end_) return nullptr;
+    return *at == '#' ? other(at, depth) : value(at, depth - 1);
   }
 
   // The elements are put in one order, so that equal sets are equal lists.
-  bool set() {
-    at_++;
-    depth_++;
+  const char* set(const char* at, int depth) {
     size_t begin = out_.size();
     std::vector<std::string> elements;
-    while (skip_space()) {
-      if (text_[at_] == '}') {
-        at_++;
-        depth_--;
-        std::sort(elements.begin(), elements.end(), [](const auto& a, const auto& b) {
-          return a.size() != b.size() ? a.size() < b.size() : a < b;
-        });
-        out_ += '[';
-        for (size_t i = 0; i < elements.size(); i++) (out_ += i ? "," : "") += elements[i];
-        out_ += ']';
-        return true;
-      }
-      if (!value()) return false;
-      elements.push_back(out_.substr(begin));
-      out_.resize(begin);
+    while ((at = after_space(at)) != end_ && *at != '}') {
+      if (!(at = value(at, depth))) return nullptr;
+      elements.emplace_back(out_.text().substr(begin));
+      out_.cut(begin);
     }
-    return false;
+    if (at == end_) return nullptr;
+    std::sort(elements.begin(), elements.end(), [](const auto& a, const auto& b) {
+      return a.size() != b.size() ? a.size() < b.size() : a < b;
+    });
+    out_.add('[');
+    for (size_t i = 0; i < elements.size(); i++) {
+      if (i) out_.add(',');
+      out_.add(elements[i]);
+    }
+    out_.add(']');
+    return at + 1;
   }
 
-  bool string() {
-    size_t begin = at_++;
-    for (; at_ < text_.size(); at_++) {
-      char c = text_[at_];
-      if (static_cast<unsigned char>(c) < 0x20) return false;
-      if (c == '"') {
-        out_ += text_.substr(begin, ++at_ - begin);
-        return true;
-      }
-      if (c == '\\' && (++at_ >= text_.size() || !is_one_of(text_[at_], "\"\\nrtbfu")))
-        return false;
+  const char* string(const char* begin) {
+    constexpr std::string_view ESCAPED = "\"\\nrtbfu";
+    for (const char* at = begin + 1; at != end_; at++) {
+      if (static_cast<unsigned char>(*at) < 0x20) break;
+      if (*at == '"') return copy(begin, at + 1), at + 1;
+      if (*at == '\\' && (++at == end_ || ESCAPED.find(*at) == ESCAPED.npos)) break;
     }
-    return false;
+    return nullptr;
   }
 
-  static bool is_letter(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z'); }
-  static bool is_digit(char c) { return c >= '0' && c <= '9'; }
-
-  bool name(std::string_view text) {
-    if (text.empty() || text.find('\\') != text.npos) return false;
-    for (char c : text)
-      if (static_cast<unsigned char>(c) < 0x20) return false;
-    out_ += '"';
-    out_ += text;
-    out_ += '"';
-    return true;
+  const char* name(const char* at) {
+    const char* end = after(at, NAME);
+    if (end == at || !ends_token(end)) return nullptr;
+    out_.add('"');
+    copy(at, end);
+    out_.add('"');
+    return end;
   }
 
-  bool atom(std::string_view text) {
-    if (text.empty()) return false;
-    if (text == "nil" || text == "true" || text == "false") {
-      out_ += text == "nil" ? "null" : text;
-      return true;
-    }
-    size_t begin = text[0] == '-' ? 1 : 0;
-    if (text.size() > begin && is_digit(text[begin])) {
-      for (char c : text.substr(begin))
-        if (!is_digit(c)) return false;
-      if (text.size() > DIGITS_MAX || (text[begin] == '0' && text.size() > begin + 1)) return false;
-      out_ += text;
-      return true;
-    }
-    return is_letter(text[0]) && name(text);
+  const char* number(const char* at) {
+    const char *digits = at + (*at == '-'), *end = after(digits, DIGIT);
+    if (end == digits || !ends_token(end)) return nullptr;
+    if (static_cast<size_t>(end - at) > DIGITS_MAX || (*digits == '0' && end > digits + 1))
+      return nullptr;
+    copy(at, end);
+    return end;
+  }
+
+  const char* symbol(const char* at) {
+    const char* end = after(at, NAME);
+    if (!is_of(*at, LETTER) || !ends_token(end)) return nullptr;
+    std::string_view text(at, end);
+    if (is(text, "nil")) return out_.add("null"), end;
+    if (!is(text, "true") && !is(text, "false")) return name(at);
+    copy(at, end);
+    return end;
   }
 };
 

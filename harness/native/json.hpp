@@ -40,9 +40,17 @@ class Json {
 
   // Pass a character, if it comes next.
   bool pass(char c) {
-    skip_space();
+    if (peek() != c) skip_space();
     if (at_ == end_ || *at_ != c) return false;
     at_++;
+    return true;
+  }
+
+  // Pass a text, if it comes next as it stands; the compiler compares it as numbers.
+  template <size_t N>
+  bool pass(const char (&text)[N]) {
+    if (static_cast<size_t>(end_ - at_) < N - 1 || __builtin_memcmp(at_, text, N - 1)) return false;
+    at_ += N - 1;
     return true;
   }
 
@@ -75,7 +83,7 @@ class Json {
   std::string_view value() {
     skip_space();
     const char* begin = at_;
-    if (const char* after = plain(at_, 0))
+    if (const char* after = peek() == '[' ? plain_list(at_) : plain(at_))
       at_ = after;
     else
       pass_value(0);
@@ -97,7 +105,7 @@ class Json {
   }
 
  private:
-  static constexpr int DEPTH_MAX = 200, PLAIN_DEPTH = 4, DIGITS_MAX = 18;
+  static constexpr int DEPTH_MAX = 200, DIGITS_MAX = 18;
   const char *at_, *end_;
 
   enum Class : uint8_t { PLAIN = 1, END = 2 };  // of characters: in a string, behind a word
@@ -118,10 +126,10 @@ class Json {
                                                                                        : at;
   }
 
-  // Return where a value ends, if it is of the usual kind: numbers that are not negative, null,
-  // short words and lists of them, without spaces. Else nothing.
-  const char* plain(const char* at, int depth) const {
-    if (at == end_ || depth > PLAIN_DEPTH) return nullptr;
+  // Return where a value ends, if it is of the usual kind: a number that is not negative, null, or
+  // a word. Else nothing.
+  const char* plain(const char* at) const {
+    if (at == end_) return nullptr;
     if (*at == '"') {
       do at++;
       while (at < end_ && is_plain(*at));
@@ -129,15 +137,25 @@ class Json {
     }
     if (*at == 'n')
       return end_ - at > 4 && !std::memcmp(at, "null", 4) && ends(at[4]) ? at + 4 : nullptr;
-    if (*at != '[') return (at = digits(at)) && (at == end_ || ends(*at)) ? at : nullptr;
-    if (++at < end_ && *at == ']') return at + 1;
-    at = skip_numbers(at);
-    while (true) {
-      at = plain(at, depth + 1);
-      if (!at || at == end_) return nullptr;
-      if (*at == ']') return at + 1;
-      if (*at++ != ',') return nullptr;
+    return (at = digits(at)) && (at == end_ || ends(*at)) ? at : nullptr;
+  }
+
+  // The same for lists of such values and lists, without spaces.
+  const char* plain_list(const char* at) const {
+    for (int depth = 0; at < end_ && depth < DEPTH_MAX;) {  // a value begins
+      if (*at == '[') {
+        depth++;
+        if (++at == end_) break;
+        if (*at >= '0' && *at <= '9') at = skip_numbers(at);
+        if (at == end_ || *at != ']' || at[-1] != '[') continue;
+      } else if (!(at = plain(at))) {
+        break;
+      }
+      for (; at < end_ && *at == ']'; at++)
+        if (--depth == 0) return at + 1;
+      if (at == end_ || *at++ != ',') break;
     }
+    return nullptr;
   }
 
   // Skip numbers with a comma behind each, eight characters at once: most long lists have nothing

@@ -63,8 +63,10 @@ class Operations {
   }
 
  private:
+  enum class Type : uint8_t { none, invoke, ok, fail, info };
   struct Event {
-    std::string_view type, process, f, value = "null", node = "null", role;
+    Type type = Type::none;
+    std::string_view process, f, value = "null", node = "null", role;
     int64_t index = -1, time = 0;
   };
   static constexpr size_t LINES_MIN = 100;  // bytes of two usual events
@@ -92,40 +94,57 @@ class Operations {
   static Event event(Json& json) {
     Event found;
     if (!json.pass('{')) throw Unusual();
-    do {
-      std::string_view field = json.string();
-      if (!json.pass(':')) throw Unusual();
-      if (is(field, "index") || is(field, "time")) {
-        int64_t natural = json.natural();
-        (field.size() == 5 ? found.index : found.time) =
-            natural < 0 ? number(json.value()) : natural;
-        continue;
-      }
-      std::string_view value = json.value();
-      switch (field.size()) {  // mostly there is one of each length
-        case 1:
-          if (is(field, "f")) found.f = value;
-          break;
-        case 4:
-          if (is(field, "type")) found.type = value;
-          if (is(field, "node")) found.node = value;
-          if (is(field, "role")) found.role = value;
-          break;
-        case 5:
-          if (is(field, "value")) found.value = value;
-          break;
-        case 7:
-          if (is(field, "process")) found.process = value;
-          break;
-        case 8:
-          if (is(field, "returned")) throw Unusual();
-      }
+    do {  // the usual fields are known by their text, which takes less than to find its end
+      if (json.pass("\"index\":"))
+        found.index = number(json);
+      else if (json.pass("\"time\":"))
+        found.time = number(json);
+      else if (json.pass("\"type\":"))
+        found.type = type(json);
+      else if (json.pass("\"process\":"))
+        found.process = json.value();
+      else if (json.pass("\"f\":"))
+        found.f = json.value();
+      else if (json.pass("\"value\":"))
+        found.value = json.value();
+      else
+        read_field(json, found);
     } while (json.pass(','));
-    if (!json.pass('}') || found.type.empty() || !found.f.starts_with('"')) throw Unusual();
-    bool is_known = is(found.type, "\"invoke\"") || is(found.type, "\"ok\"") ||
-                    is(found.type, "\"fail\"") || is(found.type, "\"info\"");
-    if (!is_known || !is_process(found.process)) throw Unusual();
+    if (!json.pass('}') || found.type == Type::none || !found.f.starts_with('"') ||
+        !is_process(found.process))
+      throw Unusual();
     return found;
+  }
+
+  static void read_field(Json& json, Event& found) {
+    std::string_view field = json.string();
+    if (!json.pass(':') || is(field, "returned")) throw Unusual();
+    if (is(field, "index") || is(field, "time")) {
+      (is(field, "index") ? found.index : found.time) = number(json);
+    } else if (is(field, "type")) {
+      found.type = type(json);
+    } else {
+      std::string_view value = json.value();
+      if (is(field, "node")) found.node = value;
+      if (is(field, "role")) found.role = value;
+      if (is(field, "f")) found.f = value;
+      if (is(field, "value")) found.value = value;
+      if (is(field, "process")) found.process = value;
+    }
+  }
+
+  static int64_t number(Json& json) {
+    int64_t natural = json.natural();
+    return natural < 0 ? number(json.value()) : natural;
+  }
+
+  static Type type(Json& json) {
+    json.skip_space();
+    if (json.pass("\"invoke\"")) return Type::invoke;
+    if (json.pass("\"ok\"")) return Type::ok;
+    if (json.pass("\"fail\"")) return Type::fail;
+    if (json.pass("\"info\"")) return Type::info;
+    throw Unusual();
   }
 
   static bool is_process(std::string_view text) {
@@ -147,10 +166,18 @@ class Operations {
     return by_number_[number_];
   }
 
+  // Short texts are compared sooner without a call.
+  static bool is_same(std::string_view one, std::string_view other) {
+    if (one.size() != other.size()) return false;
+    for (size_t i = 0; i < one.size(); i++)
+      if (one[i] != other[i]) return false;
+    return true;
+  }
+
   int32_t kind_of(std::string_view text) {
     text = text.substr(1, text.size() - 2);
     for (size_t i = 0; i < names.size(); i++)
-      if (names[i] == text) return static_cast<int32_t>(i);
+      if (is_same(names[i], text)) return static_cast<int32_t>(i);
     if (names.size() == KINDS_MAX) throw Unusual();
     names.emplace_back(text);
     return static_cast<int32_t>(names.size()) - 1;
@@ -173,7 +200,7 @@ class Operations {
     events_++;
     int32_t process = process_of(event.process), f = kind_of(event.f);
     if (process == static_cast<int32_t>(open_.size())) open_.push_back(-1);
-    if (!is(event.type, "\"invoke\"")) return end(process, f, event, at, line);
+    if (event.type != Type::invoke) return end(process, f, event, at, line);
     if (open_[process] >= 0 || (!how_.own && is_special(names[f]))) throw Unusual();
     open_[process] = static_cast<int32_t>(all.size());
     Operation its{};
@@ -200,10 +227,10 @@ class Operations {
     its.ret = at;
     its.end_line = line;
     its.elsewhere |= is(event.role, "\"replica\"");
-    if (is(event.type, "\"ok\"")) {
+    if (event.type == Type::ok) {
       its.ended = Ended::ok;
       if (!how_.own) check_answer(its);
-    } else if (is(event.type, "\"fail\"")) {
+    } else if (event.type == Type::fail) {
       its.ended = Ended::fail;
     }
   }

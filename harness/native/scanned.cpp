@@ -97,7 +97,7 @@ class Text {
       auto lines = EdnToJson(text_, own).lines(passed());  // others' events are counted
       if (!lines) throw Unusual();
       json_ = std::move(*lines);
-      text_ = json_;
+      text_ = json_.text();
       mapped_ = false;
     }
     operations_ = std::make_unique<Operations>(text_, Dialect{own, drops_nil, keyed}, passed());
@@ -145,7 +145,7 @@ class Text {
 
  private:
   Buffer buffer_;
-  std::string json_;  // of an EDN text
+  Written json_;  // of an EDN text
   std::string_view text_;
   bool mapped_;
   std::unique_ptr<Operations> operations_;

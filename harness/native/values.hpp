@@ -21,7 +21,7 @@ class Values {
 
   // Return the token of a value. Whole numbers are their own: 2 n.
   Token token(std::string_view text) {
-    if (text == "null") return NIL;
+    if (is(text, "null")) return NIL;
     char c = text[0];
     if (c == '-' || (c >= '0' && c <= '9')) {
       int64_t found = 0;

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.claims.performance import series
 from harness.checkers.verdict import Verdict
-from harness.checkers.witness import Witness, witnesses
+from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real
 from harness.history.recorded import Recorded
 from harness.report import charts
@@ -33,17 +33,6 @@ class Shown(NamedTuple):
     recorded: Recorded
     failed: bool = False
     orders: Sequence[Witness] = ()
-
-
-def holds(evidence: Mapping[str, Any]) -> Sequence[str]:
-    """Return the strongest models or levels that were found to hold, if the evidence has them."""
-    found = evidence.get("holds")
-    return found if isinstance(found, list) else []
-
-
-def witness_size(evidence: Mapping[str, Any]) -> int | None:
-    """Return how many operations show the violation, at least; None if no evidence has them."""
-    return min((len(witness.operations) for witness in witnesses(evidence)), default=0) or None
 
 
 def write_histories(path: Path, model: str, histories: Sequence[Shown]) -> None:
