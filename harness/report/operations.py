@@ -170,8 +170,11 @@ def _narrow(numbers: array[int]) -> array[Any]:
     """Return numbers as the narrowest array that holds them; JavaScript has no integers of 64 bits
     among its numbers, so the widest one is of floats."""
     most = max(numbers, default=0)
-    kinds = (("B", 8), ("H", 16), ("I", 32), ("d", most.bit_length()))
-    return array(next(kind for kind, bits in kinds if most >> bits == 0), numbers)
+    for kind in "BHI":
+        parts = array(kind, numbers.tobytes())
+        if most >> 8 * parts.itemsize == 0:
+            return parts[:: numbers.itemsize // parts.itemsize]  # the lowest comes first
+    return array("d", numbers)
 
 
 class _Values:
@@ -198,7 +201,8 @@ class _Values:
             text = b"".join(_exact(value) + b"\n" for value in values)
         lines = text.split(b"\n")
         changed = False
-        for i, line in enumerate(lines[:-1]):
+        usual = text.count(b"null") == values.count(None) and max(map(len, lines)) <= self._longest
+        for i, line in enumerate(() if usual else lines[:-1]):
             if b"null" in line and values[i] is not None and _has_no_json(values[i]):
                 lines[i], changed = _exact(values[i]), True
             if len(line) > self._longest:

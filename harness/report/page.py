@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.history.files import uncollected
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
@@ -36,9 +37,9 @@ def write_report(
 ) -> None:
     """Write report.html; raises `HistoryError` when it can't be written. `keys_of`: returns the
     keys that an operation uses."""
-    write_whole(
-        path, render(document(record, results, recorded, keys_of, path.parent), path.parent)
-    )
+    with uncollected():
+        shown = document(record, results, recorded, keys_of, path.parent)
+    write_whole(path, render(shown, path.parent))
 
 
 def render(

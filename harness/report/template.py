@@ -70,8 +70,8 @@ def _style() -> Markup:
 
 
 def _inert(json: bytes) -> Markup:
-    """Return JSON such that no text in it can end the element that holds it."""
-    return Markup(json.replace(b"<", b"\\u003c").decode())
+    """Return JSON such that no text in it is markup."""
+    return Markup(json.replace(b"<", b"\\u003c").replace(b"&", b"\\u0026").decode())
 
 
 @functools.cache

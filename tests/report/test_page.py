@@ -128,7 +128,7 @@ def test_violations_are_told_by_kind() -> None:
     results = Results(valid=False, why="lost", expect="valid", claims={"set": claim,
                       "coverage": Verdict(valid=True, why="x")})  # fmt: skip
     html = render(document(RECORD, results, Recorded(history(2))), Path("results/x"))
-    text = text_of(html.partition('<script type="application/json"')[0])
+    text = text_of(html.partition('<template id="document"')[0])
     text = text[text.index("Violations 7 is") :]
     assert re.findall("7 is lost|4 more of this kind|7 is read twice", text) == [
         "7 is lost", "4 more of this kind", "7 is lost", "7 is read twice"]  # fmt: skip
@@ -160,7 +160,7 @@ def test_programs_of_earlier_releases_find_what_they_read() -> None:
 
 
 def test_the_page_loads_no_external_resources() -> None:
-    markup = page().partition('<script type="application/json"')[0]
+    markup = page().partition('<template id="document"')[0]
     assert not re.search(r"(src|url)\s*[=(]", markup)
     links = re.findall(r'href="([^"]*)"', markup)
     assert links

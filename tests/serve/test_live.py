@@ -114,7 +114,7 @@ def test_a_report_of_this_release_is_sent_as_it_is(
 
 
 def test_a_report_that_is_made_anew_says_the_same(whole: Run) -> None:
-    data = '<script type="application/json"'  # integers of results.json may be floats there
+    data = '<template id="document"'  # integers of results.json may be floats there
     there = whole.report.read_text()
     root = whole.path.parents[1]
     whole.report.write_text("old")

@@ -95,13 +95,21 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
     (median, 95th percentile) in ms of those that succeeded}. `rate`: by outcome, {interval:
     completions per second}.
     """
-    end = max((p.done.time for p in pairs if p.done is not None), default=1)
+    end = max([p.done.time for p in pairs if p.done is not None], default=1)
     width = max(1, -(-end // buckets))
-    found: defaultdict[tuple[str, str, int], list[int]] = defaultdict(list)
+    by_type: defaultdict[str, defaultdict[str, defaultdict[int, list[int]]]] = defaultdict(
+        lambda: defaultdict(lambda: defaultdict(list))
+    )  # one key of all three would be made and hashed for each operation
     for p in pairs:
         done, invoke = p.done, p.invoke
         if done is not None:
-            found[done.type, invoke.f, done.time // width].append(done.time - invoke.time)
+            by_type[done.type][invoke.f][done.time // width].append(done.time - invoke.time)
+    found = {
+        (type, f, bucket): took
+        for type, by_f in by_type.items()
+        for f, by_bucket in by_f.items()
+        for bucket, took in by_bucket.items()
+    }
     latency: defaultdict[str, dict[int, tuple[float, float]]] = defaultdict(dict)
     rate: defaultdict[str, Counter[int]] = defaultdict(Counter)
     for (type, f, bucket), took in sorted(found.items()):

@@ -23,10 +23,11 @@ views.set("axis", async (place, shown) => {
     if (!all.count || !all.timed) return;
     const points = await pointsOf({ ...all }); // which change meanwhile in a run that goes on
     if (axis) return axis.take(shown.document.axis, points);
-    axis = new TimeAxis(shown.document.axis, points);
+    if (all.count > COUNTED) await breathe();
+    axis ??= new TimeAxis(shown.document.axis, points);
     place.append(axis.view);
     place.dataset.drawn = "";
-    axis.draw();
+    await axis.draw();
   };
   window.addEventListener("grown", draw);
   await draw();
@@ -51,6 +52,8 @@ class TimeAxis {
     this.at = Number.NaN; // the time that is marked
     this.telling = false;
     this.frame = 0;
+    this.drawing = false;
+    this.outdated = false; // whether something has changed since the drawing began
     this.wholeWidth = 0; // for which the whole run was drawn
     /** @type {Element[]} */
     this.still = [];
@@ -205,13 +208,48 @@ class TimeAxis {
     return { from: this.from, to: this.to, left, right: width - EDGE };
   }
 
-  draw() {
+  /** Draws what is in sight. Many operations are counted in slices; the old picture stays so long. */
+  async draw() {
     this.frame = 0;
+    this.outdated = this.drawing;
+    if (this.drawing) return;
+    const slices = new Slices();
     if (!this.plot.clientWidth) return; // it is folded away; its size changes when it is not
-    const scale = this.scale();
+    this.drawing = true;
+    try {
+      const [scale, first] = [this.scale(), !this.found];
+      await this.countWhole(scale, slices);
+      const found = await this.count(scale, slices);
+      this.drawPoints(found, scale.left, this.rows[0].top);
+      if (first && this.points.all.count > COUNTED) await breathe(); // all code is new to the browser
+      this.drawRows(scale, found);
+      this.drawWhole(scale);
+    } finally {
+      this.drawing = false;
+      if (this.outdated) this.refresh();
+    }
+  }
+
+  /**
+   * @param {Scale} scale
+   * @param {Slices} slices
+   */
+  async count({ from, to, left, right }, slices) {
+    const ratio = window.devicePixelRatio || 1;
+    const wide = Math.max(1, Math.round((right - left) * ratio));
+    const high = Math.round(HIGH.points * ratio);
+    const bin = ((to - from) / (right - left)) * BIN;
+    const sight = { from, to, wide, high, bin, ratio };
+    return { ...(await countsOf(this.points, sight, slices)), ...sight };
+  }
+
+  /**
+   * @param {Scale} scale
+   * @param {Counted & Sight & {ratio: number}} found
+   */
+  drawRows(scale, found) {
     const [points, rates] = this.rows;
     const bottom = this.rows.reduce((most, row) => Math.max(most, row.top + HIGH[row.kind]), 0);
-    const found = this.drawPoints(scale, points.top);
     this.found = found;
     const shown = SERIES.map((name) => !this.off.has(name));
     const { top } = points;
@@ -242,23 +280,17 @@ class TimeAxis {
       ...this.names(scale),
       ...this.mark(scale, bottom),
     );
-    const step = (this.to - this.from) / 100;
-    this.range.textContent = `${moment(this.from, step)} to ${moment(this.to, step)}`;
-    this.drawWhole();
+    const step = (scale.to - scale.from) / 100;
+    this.range.textContent = `${moment(scale.from, step)} to ${moment(scale.to, step)}`;
   }
 
   /**
-   * Draws the operations, and returns what was counted.
-   * @param {Scale} scale
+   * @param {Counted & Sight & {ratio: number}} found
+   * @param {number} left
    * @param {number} top
    */
-  drawPoints({ from, to, left, right }, top) {
-    const ratio = window.devicePixelRatio || 1;
-    const wide = Math.max(1, Math.round((right - left) * ratio));
-    const high = Math.round(HIGH.points * ratio);
-    const bin = ((to - from) / (right - left)) * BIN;
-    const sight = { from, to, wide, high, bin, ratio };
-    const found = { ...countsOf(this.points, sight), ...sight };
+  drawPoints(found, left, top) {
+    const { wide, high, ratio } = found;
     Object.assign(this.canvas, { width: wide, height: high });
     const { style } = this.canvas;
     [style.left, style.top] = [`${left}px`, `${top}px`];
@@ -267,8 +299,7 @@ class TimeAxis {
     const colours = OUTCOMES_IN_WORDS.map((name, i) =>
       this.off.has(name) ? "" : getComputedStyle(this.legend[i].children[0]).color,
     );
-    if (context) paint(context, found, sight, colours, ratio);
-    return found;
+    if (context) paint(context, found, found, colours, ratio);
   }
 
   /** @param {Scale} scale */
@@ -288,7 +319,7 @@ class TimeAxis {
    * @param {number} bottom
    */
   mark(scale, bottom) {
-    if (!(this.at >= this.from && this.at <= this.to)) return [];
+    if (!(this.at >= scale.from && this.at <= scale.to)) return [];
     const x = pixelOf(scale, this.at);
     const line = sketch("line", { class: "axis-mark", x1: x, x2: x, y1: 16, y2: bottom });
     const y = this.row < 0 ? Number.NaN : this.heightOf(this.row);
@@ -301,31 +332,37 @@ class TimeAxis {
     return this.rows[0].top + ((high - levels[row]) / (high - low)) * HIGH.points;
   }
 
-  /** Draws the whole run in small, with what is in sight. */
-  drawWhole() {
-    const { left, right } = this.scale();
+  /**
+   * Makes the small picture of the whole run, unless it has one of this width.
+   * @param {Scale} shown
+   * @param {Slices} slices
+   */
+  async countWhole({ left, right }, slices) {
+    if (this.wholeWidth === right) return;
+    this.wholeWidth = right;
     const scale = { from: 0, to: this.end, left, right };
-    const band = { top: 2, high: 26 };
-    if (this.wholeWidth !== right) {
-      this.wholeWidth = right;
-      const bin = (this.end / (right - left)) * 3;
-      const sight = { from: 0, to: this.end, wide: 1, high: 1, bin };
-      const all = { ...countsOf(this.points, sight), bin };
-      this.still = [
-        ...drawnRates(scale, band, all, [true, true, true]).filter(
-          (each) => each.tagName === "path",
-        ),
-        ...this.lanes
-          .flatMap((lane) => barsOf(scale, lane.periods))
-          .filter(({ kind }) => kind === "fault")
-          .map(({ x, width }) =>
-            sketch("rect", { class: "axis-fault", x, y: 0, height: 30, width }),
-          ),
-        drawnMoments(scale, { top: 22, high: 10 }, this.lost.times),
-      ];
-    }
-    const x = pixelOf(scale, this.from);
-    const width = Math.max(3, pixelOf(scale, this.to) - x);
+    const bin = (this.end / (right - left)) * 3;
+    const sight = { from: 0, to: this.end, wide: 1, high: 1, bin };
+    const all = { ...(await countsOf(this.points, sight, slices)), bin };
+    const rates = drawnRates(scale, { top: 2, high: 26 }, all, [true, true, true]);
+    this.still = [
+      ...rates.filter((each) => each.tagName === "path"),
+      ...this.lanes
+        .flatMap((lane) => barsOf(scale, lane.periods))
+        .filter(({ kind }) => kind === "fault")
+        .map(({ x, width }) => sketch("rect", { class: "axis-fault", x, y: 0, height: 30, width })),
+      drawnMoments(scale, { top: 22, high: 10 }, this.lost.times),
+    ];
+  }
+
+  /**
+   * Draws the whole run in small, with what is in sight.
+   * @param {Scale} shown
+   */
+  drawWhole(shown) {
+    const scale = { ...shown, from: 0, to: this.end };
+    const x = pixelOf(scale, shown.from);
+    const width = Math.max(3, pixelOf(scale, shown.to) - x);
     this.whole.replaceChildren(
       ...this.still,
       sketch("rect", { class: "axis-window", x, y: 0.5, width, height: 29 }),

@@ -1,7 +1,7 @@
 // The operations of a page, unpacked from the columns that harness/report/operations.py packs.
 
 const PART = 1 << 20; // characters of base 64 that are decoded at once: more would hold up the page
-const SLICE_MS = 25; // after which long work lets the browser draw
+const SLICE_MS = 15; // after which long work lets the browser draw
 const decoder = new TextDecoder();
 const OUTCOMES_IN_WORDS = ["answered", "failed", "unknown"];
 

@@ -79,9 +79,15 @@ function enliven(within, shown) {
   scrollByKeyboard(within);
 }
 
-function start() {
-  const text = document.getElementById("document")?.textContent;
+async function start() {
+  const place = document.querySelector("template")?.content;
+  const parts = /** @type {Text[]} */ ([...(place?.childNodes ?? [])]);
+  // To read the page, to parse its document, and to draw it are long tasks each if that is large.
+  const large = parts.reduce((sum, part) => sum + part.length, 0) > PART;
+  if (large) await breathe();
+  const text = place?.textContent;
   const shown = /** @type {data.Document} */ (text ? JSON.parse(text) : {});
+  if (large) await breathe();
   /** @type {Promise<Operations> | undefined} */
   let unpacking;
   const operations = () => {

@@ -3,6 +3,7 @@
 const ENOUGH = 5; // answers that have a median
 const SPARSE = 3000; // answers in sight: if there are less, each is drawn larger
 const JOINED = 12; // bins at most whose latencies are told together
+const COUNTED = 50_000; // operations between two looks whether the page must breathe
 const MARK = 3; // pixels that the mark of an operation without an answer reaches to each side
 
 /**
@@ -63,21 +64,44 @@ async function pointsOf(all) {
 /**
  * @param {Points} points
  * @param {Sight} sight
- * @returns {Counted}
+ * @param {Slices} slices
+ * @returns {Promise<Counted>}
  */
-function countsOf({ all, levels, latest, low, high }, sight) {
-  const { from, to, wide, bin } = sight;
+async function countsOf(points, sight, slices) {
+  const { from, to, wide, high, bin } = sight;
   const begin = Math.floor(from / bin) * bin;
   const count = Math.ceil((to - begin) / bin);
+  const found = {
+    begin,
+    bins: OUTCOMES_IN_WORDS.map(() => new Uint32Array(count)),
+    levels: new Uint32Array(count * high),
+    points: new Uint8Array(wide * high),
+    marks: new Uint8Array(wide * high),
+  };
+  const last = firstFrom(points.all.call, begin + count * bin);
+  for (let row = firstFrom(points.latest, begin); row < last; row += COUNTED) {
+    countInto(found, points, sight, row, Math.min(last, row + COUNTED));
+    if (points.all.count > COUNTED) await slices.pause();
+  }
+  return found;
+}
+
+/**
+ * Adds the operations of some rows to the counts.
+ * @param {Counted} found
+ * @param {Points} points
+ * @param {Sight} sight
+ * @param {number} first
+ * @param {number} last the row behind them
+ */
+function countInto(found, { all, levels, low, high }, sight, first, last) {
+  const { begin, bins, levels: heights, points: answers, marks } = found;
+  const { from, to, wide, bin } = sight;
+  const count = bins[0].length;
   const until = begin + count * bin;
-  const bins = OUTCOMES_IN_WORDS.map(() => new Uint32Array(count));
-  const heights = new Uint32Array(count * sight.high);
-  const answers = new Uint8Array(wide * sight.high);
-  const marks = new Uint8Array(wide * sight.high);
   const right = wide / (to - from);
   const down = (sight.high - 1) / (high - low);
-  const last = firstFrom(all.call, until);
-  for (let row = firstFrom(latest, begin); row < last; row++) {
+  for (let row = first; row < last; row++) {
     const end = all.end[row];
     if (end < begin || end >= until) continue;
     const outcome = all.outcome[row];
@@ -90,7 +114,6 @@ function countsOf({ all, levels, latest, low, high }, sight) {
     if (outcome) marks[pixel] = outcome;
     else if (answers[pixel] < 255) answers[pixel]++;
   }
-  return { begin, bins, levels: heights, points: answers, marks };
 }
 
 /**
