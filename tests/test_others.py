@@ -16,8 +16,8 @@ class Server:
 
     is_open = True
 
-    def __init__(self, own: str, executed: int) -> None:
-        self._own, self._executed, self._looks = own, executed, 0
+    def __init__(self, own: str, executed: int, scripts: int) -> None:
+        self._own, self._executed, self._scripts, self._looks = own, executed, scripts, 0
 
     async def open(self) -> None:
         pass
@@ -28,15 +28,17 @@ class Server:
     async def calls(self, *commands: tuple[str, ...]) -> list:
         if commands[0][0] == "COMMAND":
             return [[[name, 3, ["write"]] for name in commands[0][2:]]]
-        count = self._executed if self._looks else 0
+        count, scripts = (self._executed, self._scripts) if self._looks else (0, 0)
         self._looks += 1
         stats = f"run_id:a\r\nrole:master\r\ncmdstat_set:calls={count},failed_calls=0"
+        stats += f"\r\ncmdstat_eval:calls={scripts},failed_calls=0"
         return [stats, f"id=1 addr={self._own} cmd=info\nid=2 addr=10.0.0.9:7 cmd=set"]
 
 
-def seen(*, executed: int, answered: int, unanswered: int) -> OthersSeen:
+def seen(*, executed: int, answered: int, unanswered: int = 0, scripts=(0, 0)) -> OthersSeen:
+    """`scripts`: how many that SET were executed, and recorded."""
     with socket.create_server(("127.0.0.1", 0)) as own:
-        server = Server("{}:{}".format(*own.getsockname()), executed)
+        server = Server("{}:{}".format(*own.getsockname()), executed, scripts[0])
 
         async def none() -> list[str]:
             return []
@@ -44,8 +46,9 @@ def seen(*, executed: int, answered: int, unanswered: int) -> OthersSeen:
         async def ask() -> OthersSeen:
             others = Others(["n1"], lambda node: server, none)
             async with others.watched():
-                said = Counter({("n1", b"SET"): answered})
-                return await others.seen(said, Counter({("n1", b"SET"): unanswered}), [])
+                said = Counter({("n1", b"SET"): answered, ("n1", b"EVAL"): scripts[1]})
+                texts = ["redis.call('SET', KEYS[1], 1)"] * scripts[1]
+                return await others.seen(+said, Counter({("n1", b"SET"): unanswered}), texts)
 
         return asyncio.run(ask())
 
@@ -54,3 +57,9 @@ def test_commands_without_an_answer_do_not_hide_what_others_wrote() -> None:
     """A program was seen that writes, and more was executed than was answered."""
     assert seen(executed=9, answered=5, unanswered=8).written == {"n1": {"set": 4}}
     assert seen(executed=5, answered=5, unanswered=8).written == {}
+
+
+def test_what_recorded_scripts_execute_is_not_counted_as_that_of_others() -> None:
+    assert seen(executed=56, answered=0, scripts=(56, 54)).written == {"n1": {"eval": 2}}
+    beside = seen(executed=56, answered=0, scripts=(54, 54))
+    assert (beside.written, beside.of_scripts) == ({"n1": {"set": 56}}, ["set"])

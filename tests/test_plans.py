@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from itertools import pairwise
 from pathlib import Path
 from typing import TypedDict
 
@@ -16,8 +17,10 @@ from harness.earlier import complete, draw_plan  # which find faults by name
 from harness.errors import UsageError
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis import catalogue
+from harness.nemesis import catalogue, grudges
 from harness.nemesis.kill import Kill
+from harness.nemesis.system import System
+from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run
 from harness.running.assembly import Parts, assemble
 from harness.spec import Spec
@@ -136,6 +139,28 @@ def test_named_faults_share_every_cycle(tmp_path: Path) -> None:
     assert len(names) >= 4
     for partition, failover in zip(plan.faults[::2], plan.faults[1::2], strict=True):
         assert partition.at_s < failover.at_s < partition.until_s == failover.until_s
+
+
+def test_an_application_follows_sentinels_before_the_next_cut(tmp_path: Path) -> None:
+    def rests(**given) -> list[float]:
+        spec = Spec(target="sentinel", time_limit_s=60, **given)
+        return [b.at_s - a.until_s for a, b in pairwise(assemble(spec, tmp_path).plan.faults)]
+
+    assert min(rests(application="true", nemesis="partition-primary")) > 9
+    assert max(rests(application="true", nemesis="partition-primary", interval_s=1)) < 2
+    assert max(rests(application="true", nemesis="kill")) < 3
+    assert max(rests(nemesis="partition-primary")) < 3
+
+
+def test_the_sentinel_that_is_lost_beside_a_cut_leaves_a_majority(tmp_path: Path) -> None:
+    made = assemble(Spec(target="sentinel", nemesis="kill"), tmp_path)
+    system = System(made.env, made.target)
+    drawn = [f"helper {number}" for number in (1, 2, 3)]
+    assert [resolve(each, system) for each in drawn] == ["sentinel1", "sentinel2", "sentinel3"]
+    system.hold(grudges.split(["sentinel2"], ["sentinel1", "sentinel3"]))
+    assert {resolve(each, system) for each in drawn} == {"sentinel2"}
+    system.down.add("sentinel2")  # now any leaves none
+    assert {resolve(each, system) for each in drawn} == {"sentinel1", "sentinel3"}
 
 
 def test_all_draws_as_many_kinds_as_have_room_in_30_s_on_real_processes(tmp_path: Path) -> None:

@@ -337,11 +337,13 @@ class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):
     """What reached the servers round the recorder, by programs that use other addresses.
 
     `written`: by node, how often which commands that write were executed and not recorded.
-    `writers`, `readers`: connections of such programs, each with its address and what it was seen
-    to send; readers sent nothing that writes. `untold`: why it is not known what others wrote."""
+    `of_scripts`: those of them that recorded scripts may have executed, too. `writers`, `readers`:
+    connections of such programs, each with its address and what it was seen to send; readers sent
+    nothing that writes. `untold`: why it is not known what others wrote."""
 
     NAME: ClassVar[str] = "others"
     written: dict[str, dict[str, int]] = {}
+    of_scripts: list[str] = []
     writers: list[str] = []
     readers: list[str] = []
     untold: str | None = None

@@ -2,7 +2,8 @@
 
 A victim is the name of a process, or a role. `primary`: the primary, or the first node that is up
 if the primary is not. `replica 2`: the second of the nodes that are up and not the primary.
-`helper 1`: the first process that is not a node and whose loss the target tolerates now. Numbers
+`helper 1`: the first process that is not a node and whose loss the target tolerates now; of
+Sentinels, if there is one, such that the others can still elect: else nothing would happen. Numbers
 beyond the last one wrap around. With several shards a role names its shard: `primary of s2`.
 """
 
@@ -15,9 +16,10 @@ from typing import Annotated, Any, TypedDict
 from msgspec import Meta
 
 from harness.errors import UsageError
+from harness.nemesis.grudges import flows
 from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
 from harness.nemesis.system import System
-from harness.targets import Failover
+from harness.targets import Failover, WatchedBySentinels
 from harness.topology import Shard, Topology
 
 HELPERS_PERCENT = 40  # how often a process that is not a node is drawn, if there are any
@@ -72,7 +74,7 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
         spare = [p for p in system.helpers if p not in system.down and system.tolerated([p])]
         if not spare:
             raise Skipped("no process other than a node may be lost now")
-        return _nth(spare, victim)
+        return _nth([p for p in spare if _can_elect_without(p, system)] or spare, victim)
     shard = shard_of(victim, system)
     up = [n for n in shard.nodes if n in system.up]
     if not up:
@@ -82,6 +84,16 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
     if shard.primary is None:
         raise NoPrimary
     return shard.primary if shard.primary in up else up[0]
+
+
+def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
+    """Return whether some Sentinel would still reach a majority, if the target has any."""
+    if not isinstance(system.target, WatchedBySentinels):
+        return True
+    all, cut = system.target.sentinels, flows(system.grudge())
+    left = [each for each in all if each not in {process, *system.down, *system.paused}]
+    reached = (sum(cut.isdisjoint({(one, other), (other, one)}) for other in left) for one in left)
+    return max(reached, default=0) > len(all) // 2
 
 
 def shard_of(role: str, system: System[Any, Any]) -> Shard:

@@ -173,15 +173,21 @@ class Others:
             recorded += Counter(unanswered)
             more = {node: self._more(node, recorded) for node in self._terms}
         inner = _by_scripts({*executed, *unanswered}, scripts)
-        written = {}
+        written, unsure = {}, set[str]()
         for node, its in more.items():
             found = {name: n for name, n in its.items() if name in writing - SCRIPTS}
             # A script's commands are counted, too: those of the application are no others'.
-            sure = writers or SCRIPTS & its.keys() or any(not inner(name) for name in found)
-            if found and sure:
-                written[node] = found
+            sure = {
+                name: n
+                for name, n in its.items()
+                if name in SCRIPTS or (name in found and not inner(name))
+            }
+            if found and (sure or writers):
+                written[node] = sure or found
+                unsure.update(() if sure else found)
         return OthersSeen(
             written=written,
+            of_scripts=sorted(unsure),
             writers=[_told(met) for met in writers[:NAMED]],
             readers=[_told(met) for met in readers[:NAMED]],
             untold=self._untold,

@@ -24,13 +24,13 @@ from harness.history.files import read_history
 from harness.history.migrations import check_known, upgraded
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import to_utf8
-from harness.nemesis.partition import Grudges
+from harness.nemesis.partition import Grudges, Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Layer
 from harness.nemesis.selection import in_order, possible
 from harness.nemesis.system import System
 from harness.spec import ALL, Spec
 from harness.streams import stream
-from harness.targets import Disturbance, FailsOver, HasLease
+from harness.targets import Disturbance, FailsOver, HasLease, WatchedBySentinels
 
 TRIES = 100  # to draw a plan with a fault that can hurt the target
 ONE_CYCLE_S = 8.0  # a shorter run has room for one cycle only
@@ -43,6 +43,9 @@ LEASES = 4  # how many a cut lasts: another node must have time to become the pr
 # One cycle of so many ends about when another node takes over, so that both meet.
 MEETING = 3
 NEAR_MS = (-150, 100)  # from the time of the takeover: what was held arrives within 200 ms
+# Sentinels demote a primary that was cut off 8 s after they reach it again. An application stays
+# with it so long: a fault on the new one would hit nobody, and may get the old one elected again.
+DEMOTED_MS = 9000
 
 
 def draw_plan(
@@ -124,6 +127,7 @@ def _draw(
         least_ms = max(LEAST_INTERVAL_MS, interval_ms)
         cycle, began_ms = _cycle(chosen, began_ms, (least_ms, lasts_ms), limit_ms, chance, system)
         planned += cycle
+        began_ms += _rest_ms(spec, system, chosen)
         if one_cycle:
             break
     with_room = {p.fault for p in planned}
@@ -131,6 +135,13 @@ def _draw(
         faults=tuple(planned),
         no_room=tuple(dict.fromkeys(f.name for f in kinds if f.name not in with_room)),
     )
+
+
+def _rest_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
+    """Return for how long nothing happens after a cycle, beside the interval."""
+    stays = spec.application is not None and isinstance(system.target, WatchedBySentinels)
+    cuts = any(isinstance(fault, Partition) for fault in chosen)
+    return DEMOTED_MS if stays and cuts and spec.interval_s is None else 0
 
 
 def _draw_interval_ms(rng: random.Random, limit_ms: int) -> int:

@@ -137,9 +137,13 @@ class Search:
         """Judge what failovers have left in doubt, where that is soon done. A reply that seems
         wrong is undecided, as more may be lost than was found."""
         few, known = [], len(self.found.wrong)
+        wanted = {key for doubt in doubts for key in doubt.keys}
+        on: dict[bytes, list[int]] = {key: [] for key in wanted}
+        for place, op in enumerate(operations):
+            for key in wanted.intersection(op.keys):
+                on[key].append(place)
         for doubt in doubts:
-            count = sum(not op.keys.isdisjoint(doubt.keys) for op in operations)
-            if count <= FEW:
+            if len({place for key in doubt.keys for place in on[key][: FEW + 1]}) <= FEW:
                 few.append(doubt)
             else:
                 self.found.undecided.append(doubt.keys)

@@ -47,7 +47,7 @@ def _doubt(seen: OthersSeen) -> str:
     """Return in words what others wrote, or may have written; nothing if they did not."""
     for node, its in seen.written.items():
         most = sorted(its, key=lambda name: -its[name])
-        what = _some([f"{its[name]} {name.upper()}" for name in most])
+        what = _some([f"{'up to ' * (n in seen.of_scripts)}{its[n]} {n.upper()}" for n in most])
         who = f" from {_some(seen.writers)}" if seen.writers else ""
         return f"others wrote to {node}, too: {what}{who}"
     return f"others may have written, as {seen.untold}" if seen.untold else ""
