@@ -384,6 +384,15 @@ class SuggestsOptions(Target, Protocol):
 
 
 @runtime_checkable
+class WaitsToFailOver(Target, Protocol):
+    """A target that can be set up to replace a primary sooner. `sooner`: a sentence that says how;
+    empty if it can't."""
+
+    @property
+    def sooner(self) -> str: ...
+
+
+@runtime_checkable
 class Upgradable(Target, Protocol):
     """A target of which nodes of two versions may run beside each other. `upgradable`: the
     processes that have a version."""

@@ -99,6 +99,15 @@ def compared(one: Node, other: Node, waited: Callable[[], float] = lambda: 0.0) 
     return asyncio.run(compare(shard, KEYS, nodes.__getitem__, waited))  # type: ignore[arg-type]
 
 
+def test_long_values_are_shown_where_they_differ() -> None:
+    many = " ".join(map(str, range(1000)))
+    found = compared(primary(f"RPUSH l {many} mine"), replica(f"RPUSH l {many} other"))
+    (told,) = found.differences
+    assert told.at_primary.startswith("list [1, 2, 0, 1")
+    assert "998, 999, mine]" in told.at_primary
+    assert "998, 999, other]" in told.at_node
+
+
 def test_equal_nodes_are_equal_whatever_the_order_of_members() -> None:
     found = compared(primary(), replica("SREM c 1", "SADD c 1", "HDEL h f", "HSET h f 1"))
     assert (found.count, found.held, found.looks, found.error) == (0, len(KEYS) - 1, 1, None)

@@ -110,7 +110,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     a simulation begins in 1970. `volatile`: why the target
     loses its data when its processes end, if faults end them. `compares`: whether the run compares
     what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
-    would prevent what the faults may do to it, in sentences."""
+    would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
+    replace a primary sooner."""
 
     format: int = FORMAT
     spec: Spec
@@ -131,6 +132,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     asked: Asked | None = None
     found: Found | None = None
     clients_began: str = ""
+    sooner: str = ""
 
     @property
     def whole_plan(self) -> Plan:

@@ -43,6 +43,7 @@ BATCH: Final = 200
 TOLD_MAX: Final = 4  # differences of one shard that are told
 NOT_EXACT_MS: Final = 1000  # by so much deadlines may differ that are told as times to live
 SHOWN: Final = 300  # characters of a value
+BEFORE: Final = 30  # of them before the first one that differs
 TOLD_BYTES_MAX: Final = 3000  # of all differences together, so that they fit into a line
 
 # How to read a whole value of a type.
@@ -82,14 +83,22 @@ class _Held:
         """Return the same with another deadline."""
         return dataclasses.replace(self, deadline_ms=deadline_ms)
 
-    def words(self) -> str:
-        text = f"{self.type} {_shown(self.value)}"
-        if self.fields:
-            text += f" whose fields expire at {_shown(self.fields)} ms"
+    def words(self, other: _Held | None) -> str:
+        """Return it in words; of a long value, where it begins to differ from another one."""
+        text = self._whole()
         if len(text) > SHOWN:  # two long values differ in the digest at least
             digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:12]
-            text = f"{text[:SHOWN]}… (sha256 {digest})"
+            its = "" if other is None else other._whole()
+            places = (i for i, (a, b) in enumerate(zip(text, its, strict=False)) if a != b)
+            same = next(places, min(len(text), len(its)))
+            if same > 3 * BEFORE:
+                text = f"{text[:BEFORE]}…{text[same - BEFORE :]}"
+            text = f"{text[:SHOWN]}{'…' * (len(text) > SHOWN)} (sha256 {digest})"
         return text + ("" if self.deadline_ms is None else f", expires at {self.deadline_ms} ms")
+
+    def _whole(self) -> str:
+        fields = f" whose fields expire at {_shown(self.fields)} ms" if self.fields else ""
+        return f"{self.type} {_shown(self.value)}{fields}"
 
 
 class _Node:
@@ -378,7 +387,7 @@ async def _look(
                 late.append(longer)
                 other = one and other and other.until(one.deadline_ms)
             if not _alike(one, other, exact=exact):
-                differences[name, key] = (_words(one), _words(other))
+                differences[name, key] = (_words(one, other), _words(other, one))
             elif one is not None and other is not None and one.consumers != other.consumers:
                 consumers[name, key] = (_shown(one.consumers), _shown(other.consumers))
     groups = sum(len(held.consumers) for held in at[primary].values())
@@ -417,8 +426,8 @@ def _shown(value: Any) -> str:
     return "nil" if value is None else str(value)
 
 
-def _words(held: _Held | None) -> str:
-    return "nothing" if held is None else held.words()
+def _words(held: _Held | None, other: _Held | None) -> str:
+    return "nothing" if held is None else held.words(other)
 
 
 def _comparable(type: str, value: Any) -> Any:

@@ -13,6 +13,7 @@ from harness.history.record import Results, RunRecord
 from harness.verdicts import UNKNOWN
 
 _MORE_ON_WAIT: Final = ", see --workload wait"  # which a run of that workload need not be told
+_OF_TIME: Final = frozenset({"availability", "performance", "recovers"})
 _OPTION: Final = re.compile(r"--option ([\w-]+=[\w.-]+)")
 
 
@@ -32,7 +33,8 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
     if simulated:
         repeat.text = "Repeat the run: the same seed and code give the same history, byte for byte."
     if results.valid is False:
-        settings = [*_without_the_bug(record), *_settings(record, results)]
+        remedies = _outage(record) if _was_only_away(results) else _settings(record, results)
+        settings = [*_without_the_bug(record), *remedies]
         smaller = [*_smaller(record)]
         found = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
@@ -50,6 +52,18 @@ def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
         text = f"The bug {record.spec.bug} was planted on purpose. See the same run without it."
         yield Advice(text=text, command=record.command.replace(f" --bug {record.spec.bug}", ""))
+
+
+def _was_only_away(results: Results) -> bool:
+    broken = {name for name, its in results.claims.items() if its.judged and its.valid is False}
+    return "availability" in broken and broken <= _OF_TIME
+
+
+def _outage(record: RunRecord) -> Iterator[Advice]:
+    """Yield what would make an outage shorter."""
+    if record.sooner:
+        yield Advice(text=record.sooner, command=_with_options(record, record.sooner))
+    yield Advice(text="See what the nodes logged meanwhile: choose the outage on the time axis.")
 
 
 def _settings(record: RunRecord, results: Results) -> Iterator[Advice]:

@@ -9,7 +9,7 @@ import msgspec
 from harness.history.record import Asked, Found, RunRecord
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
-from harness.targets import HasInvariants, SuggestsOptions, TellsSettings, Volatile
+from harness.targets import HasInvariants, SuggestsOptions, TellsSettings, Volatile, WaitsToFailOver
 from harness.workloads.base import Scripted
 
 
@@ -33,6 +33,7 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
         prefix=key_prefix(run.env, run.folder.path),
         nodes=list(run.env.nodes),
         remedies=list(target.remedies(plan.kinds)) if isinstance(target, SuggestsOptions) else [],
+        sooner=target.sooner if isinstance(target, WaitsToFailOver) else "",
         asked=_asked(run),
         found=_found(run) if started else None,
     )

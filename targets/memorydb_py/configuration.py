@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 from harness.errors import UsageError
 from harness.targets import TargetOptions
-from targets.memorydb_py.node.settings import Settings
+from targets.memorydb_py.node.settings import MARGIN_MS, Settings
 from targets.servers.options import described
 
 SNAPSHOTS = 1000  # entries from one snapshot to the next
+SHORT_LEASE_MS = 100  # half of it is the shortest
 
 DESCRIBED: Mapping[str, str] = {
     **{name: text for name, text in described(Settings).items() if name != "requirepass"},
@@ -43,6 +44,17 @@ def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
         return Configuration(every, shards, Settings.parse(given), given)
     except ValueError as e:
         raise UsageError(f"--option {e}") from e
+
+
+def sooner(settings: Settings) -> str:
+    """Return how to have a primary replaced in half the time; nothing if the lease is too short."""
+    if settings.lease_ms < SHORT_LEASE_MS:
+        return ""
+    return (
+        f"Another node takes over only {settings.backoff_ms} ms after the last renewal of the "
+        f"lease. Try half of that, though a slow log then ends a lease sooner: --option lease-ms="
+        f"{settings.lease_ms // 2} --option backoff-ms={settings.backoff_ms // 2 + MARGIN_MS}"
+    )
 
 
 def _number(name: str, text: str, least: int, most: int) -> int:

@@ -31,7 +31,7 @@ from targets.memorydb_py.audit.auditor import Auditor
 from targets.memorydb_py.audit.nodes import NodeData
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.bugs.hunting import HUNTING
-from targets.memorydb_py.configuration import DESCRIBED, Configuration, configured
+from targets.memorydb_py.configuration import DESCRIBED, Configuration, configured, sooner
 from targets.memorydb_py.deployment import Attachment, Deployment, declare
 from targets.memorydb_py.invariants import BROKEN
 from targets.memorydb_py.log.inspect import AzCopies, NewLogs
@@ -96,6 +96,7 @@ class MemoryDB(OperatorCommands):
             self.parts.secret = os.environ.get(SECRET, "").encode(errors="surrogateescape")
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.backoff_ms
+        self.sooner = sooner(configuration.settings) if isinstance(env, CanStart) else ""
         # The nodes are dealt to the shards in turn, so that those of one are on several machines.
         count = configuration.shards
         self.shards = Shards(env, self.control, [

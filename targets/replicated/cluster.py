@@ -122,8 +122,21 @@ class Cluster(Vanilla):
         the node timeout, of which they learn up to half as much later."""
         if self.starter is None:
             return 0
-        given = self._given.get(TIMEOUT, [SHORT_TIMEOUTS[TIMEOUT]])[0]
-        return int(given) * 3 // 2 + 1500
+        return self._timeout_ms * 3 // 2 + 1500
+
+    @property
+    def sooner(self) -> str:
+        if self.starter is None:
+            return ""
+        return (
+            f"A replica takes over only after {self._timeout_ms} ms without an answer. Try half of "
+            f"that, though a slow primary is then replaced, too: --option "
+            f"{TIMEOUT}={self._timeout_ms // 2}"
+        )
+
+    @property
+    def _timeout_ms(self) -> int:
+        return int(self._given.get(TIMEOUT, [SHORT_TIMEOUTS[TIMEOUT]])[0])
 
     # --- starting and restarting
 

@@ -125,6 +125,17 @@ class Sentinel(Vanilla):
         """Sentinels vote, and one promotes a replica, within about two seconds."""
         return self._own["down-after-milliseconds"] + 2000
 
+    @property
+    def sooner(self) -> str:
+        after = self._own["down-after-milliseconds"]
+        if self.starter is None or after < 2:
+            return ""
+        return (
+            f"Sentinels begin a failover only after {after} ms without an answer. Try half of "
+            f"that, though a slow primary is then replaced, too: --option "
+            f"down-after-milliseconds={after // 2}"
+        )
+
     # --- starting and restarting
 
     def spec(self, node: str) -> ProcessSpec:

@@ -21,6 +21,7 @@ from harness.report.advice import advice
 from harness.report.data import document
 from harness.report.ladder import ladder
 from harness.report.page import render
+from harness.running.assembly import assemble
 from harness.spec import Spec
 from tests.support import viewer_types
 
@@ -93,6 +94,20 @@ def test_a_proposed_option_replaces_the_one_of_the_run() -> None:
     record = msgspec.structs.replace(RECORD, command=command, remedies=remedies)
     first, *_ = advice(record, Results(valid=False, why="", expect="valid", claims={}))
     assert first.command == "harness run --seed 1 --option appendfsync=always"
+
+
+@pytest.mark.parametrize("target", ["memorydb", "sentinel", "cluster"])
+def test_after_an_outage_comes_a_command_that_fails_over_sooner(target: str, tmp_path) -> None:
+    def waits(options: dict[str, str]) -> tuple[int, str]:
+        its = assemble(Spec(target=target, options=options), tmp_path).target
+        return getattr(its, "takeover_ms", None) or its.failover_ms, its.sooner
+
+    before, sooner = waits({})
+    record = msgspec.structs.replace(RECORD, sooner=sooner, remedies=["WAIT"])
+    claims = {"availability": Verdict(valid=False, why="")}
+    first, *others = advice(record, Results(valid=False, why="", expect="valid", claims=claims))
+    assert waits(dict(re.findall(r"--option (\S+)=(\S+)", first.command)))[0] < before
+    assert "WAIT" not in [each.text for each in others]
 
 
 def test_what_an_application_has_lost_comes_first() -> None:

@@ -119,10 +119,13 @@ class LogAudit:
                 why = f"no entry was read from {source}"
                 return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
+        agree = f"{checked} writes agree with the {evidence['entries']} entries of the log"
+        if not checked:  # the workload does not say what its writes leave there
+            agree = f"the log has {evidence['entries']} entries"
         return Verdict(
             valid=True,
             evidence=evidence,
-            why=f"{checked} writes agree with the {evidence['entries']} entries of the log; "
+            why=f"{agree}; "
             f"{sum(len(digests.nodes) for digests in shards)} nodes"
             + (f" and {n} snapshots" if (n := sum(len(d.snapshots) for d in shards)) else "")
             + " have the digest of its replay",

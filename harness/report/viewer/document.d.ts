@@ -59,7 +59,8 @@ declare namespace data {
    * a simulation begins in 1970. `volatile`: why the target
    * loses its data when its processes end, if faults end them. `compares`: whether the run compares
    * what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
-   * would prevent what the faults may do to it, in sentences.
+   * would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
+   * replace a primary sooner.
    */
   interface RunRecord {
     format: number;
@@ -81,6 +82,7 @@ declare namespace data {
     asked: Asked | null;
     found: Found | null;
     clients_began: string;
+    sooner: string;
   }
 
   /**
