@@ -113,6 +113,15 @@ class Reading(Protocol):
     def reads(self, f: str, value: Any) -> bool: ...
 
 
+@runtime_checkable
+class Touching(Protocol):
+    """A model of many keys, whose operations use few of them."""
+
+    def touched(self, f: str, value: Any) -> Collection[Hashable] | None:
+        """Return the keys that an operation may read or change; None if it may be any."""
+        ...
+
+
 def only_reads(model: Model, f: str, value: Any, known: bool) -> bool:
     """Return whether a model says that an operation leaves every state as it is."""
     reads = getattr(model, "reads", None)  # `isinstance` of a protocol takes much longer

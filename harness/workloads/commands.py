@@ -369,6 +369,7 @@ class CommandsWorkload:
         return On(1, phases(*tries))
 
     def claims(self) -> dict[str, Checker]:
+        self._model.by_arguments = SCRIPTS
         linearizable = LinearizableCommands(self._model, self.is_of_fields)
         return {
             "linearizable": linearizable,

@@ -14,6 +14,7 @@ from targets.engine.values import Hash, Set, SortedSet
 from targets.engine.words import Word, word_of
 
 HYPERLOGLOG = b"HYLL"
+TOLD_MAX = 40  # characters
 
 
 class Consuming(NamedTuple):
@@ -39,6 +40,15 @@ class Contents(NamedTuple):
     last_id: tuple[int, int] = (0, 0)
     groups: tuple[Consuming, ...] = ()
     expires: bool = False
+
+    def told(self) -> str:
+        """Return it in a few words."""
+        texts = [item for item in self.items if isinstance(item, str) and len(item) <= TOLD_MAX]
+        if self.kind == "string":
+            return texts[0] if texts and texts[0] else f"a string of {self.length} bytes"
+        whole = len(texts) == self.length and sum(map(len, texts)) + len(texts) <= TOLD_MAX
+        kind = self.kind.replace("-", " ")
+        return f"the {kind} [{', '.join(texts)}]" if whole else f"a {kind} of size {self.length}"
 
 
 @lru_cache(10_000)

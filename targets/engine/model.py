@@ -61,6 +61,7 @@ from targets.engine.version import (
 from targets.engine.words import bytes_of, shortened
 
 STEPS_KEPT: Final = 100_000
+TOLD_KEYS: Final = 3  # of a state that is put into words
 TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
 WATCH: Final = "WATCH"
 SAME_ENGINE: Final = (
@@ -135,6 +136,7 @@ class CommandModel:
     recurs = True
     cost = 50
     is_engine = False  # whether the server claims to execute commands as this model does
+    by_arguments: Container[str] = ()  # scripts that use no other keys than their arguments
 
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
         self.step = lru_cache(STEPS_KEPT)(self._step)  # a search repeats the same steps
@@ -351,6 +353,29 @@ class CommandModel:
 
     def init(self) -> Hashable:
         return ()
+
+    def told(self, state: Any) -> str:
+        if isinstance(state, AnyOf):
+            return " or ".join(sorted(map(self.told, state.states))[:TOLD_KEYS])
+        keys = [
+            f"{item.key.decode('latin-1')}: {contents_of(item.value).told()}"
+            for item in state[:TOLD_KEYS]
+        ]
+        more = [f"{len(state) - TOLD_KEYS} more keys"] * (len(state) > TOLD_KEYS)
+        return "; ".join([*keys, *more]) or "nothing"
+
+    def reads(self, f: str, value: Any) -> bool:
+        return f == "read" and not _changes(find(self._commands, _encoded(value[0])))
+
+    def touched(self, f: str, value: Any) -> Sequence[str] | None:
+        if f == "expire":
+            return [value[0]]
+        if f == "watched":
+            _, key, first, inside = value[0]
+            return [key, *self.keys_of(first), *self.keys_of(inside)]
+        if f == "script":
+            return value[0][3:] if value[0][1] in self.by_arguments else None
+        return self.keys_of(value[0])
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if isinstance(state, AnyOf):

@@ -19,7 +19,7 @@ PAST: Final = {
     "remove": "removed", "enqueue": "enqueued", "dequeue": "dequeued", "push": "pushed",
     "pop": "popped", "insert": "inserted", "acquire": "acquired", "release": "released",
     "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the end of",
-    "remove-min": "removed", "pop-min": "popped",
+    "remove-min": "removed", "pop-min": "popped", "publish": "published",
 }  # fmt: skip
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})  # of what they return
 LOCKS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
@@ -70,7 +70,7 @@ def action_text(e: Entry) -> str:
     """Return what an operation did: `wrote 3`, `read [1, 2]`, `compared and set 1 to 2`."""
     value: Any = e.value
     if is_command(value):
-        sent = f"sent {' '.join(value[0])}"
+        sent = f"sent {words_text(value[0])}"
         return f"{sent} and got {_reply_text(value[1])}" if e.known else sent
     if _is_transaction(value):
         return _steps_text(e, value)
@@ -109,8 +109,6 @@ def action_text(e: Entry) -> str:
         return f"saw the lease of owner {value[0]} end"
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"pushed {value[0]} (length {value[1]})"
-    if e.f == "expire" and isinstance(value, tuple) and len(value) == 2:
-        return f"saw the lease of owner {value[0]} end"
     verb = PAST.get(e.f, e.f)
     if value is None and e.f in LOCKS:
         return verb
@@ -172,9 +170,28 @@ def is_command(value: Any) -> bool:
         and len(value) in (2, 4)
         and isinstance(value[0], tuple)
         and bool(value[0])
-        and all(isinstance(word, str) for word in value[0])
+        and isinstance(value[0][0], str)
+        and all(isinstance(word, str) or _is_nested(word) for word in value[0])
         and not _is_transaction(value)
     )
+
+
+def _is_nested(word: Any) -> bool:
+    return isinstance(word, tuple) and bool(word) and isinstance(word[0], str)
+
+
+def words_text(words: Sequence[Any]) -> str:
+    """Return a command as people type it. A word may be [bytes], [a text, the size to which it is
+    repeated], or a command within a transaction."""
+
+    def text(word: Any) -> str:
+        if not isinstance(word, tuple | list):
+            return str(word)
+        if len(word) == 2 and isinstance(word[1], int):
+            return f"({word[1]} bytes)"
+        return str(word[0]) if len(word) == 1 else f"[{words_text(word)}]"
+
+    return " ".join(map(text, words))
 
 
 def _reply_text(reply: Any) -> str:

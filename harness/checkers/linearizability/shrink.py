@@ -11,9 +11,9 @@ nothing needs what it installs. The smallest core of all is not looked for: that
 each subset, and readers do well with a minimal one.
 
 In a long history the last operations before the failure are tried first, beginning with any state,
-so that the rest need not be looked at. Steps are tried on many operations at once, and on half of
-them where that is too much. One that takes far more work than it took to refute the core is put
-off, so that little is spent on those that fail.
+so that the rest need not be looked at; with a model of many keys, those that `slicing` finds. Steps
+are tried on many operations at once, and on half of them where that is too much. One that takes far
+more work than it took to refute the core is put off, so that little is spent on those that fail.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from harness.checkers.linearizability.deciders import decide_keys, needs_search,
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.checkers.linearizability.search import Subsets
+from harness.checkers.linearizability.slicing import depended_on
 from harness.history.columns import OPEN, Marker
 from harness.models.base import (
     ANY,
@@ -46,6 +47,7 @@ from harness.models.base import (
     Registers,
     Suited,
     Texts,
+    Touching,
     Versioned,
     offers,
     only_reads,
@@ -89,6 +91,8 @@ def shrunk(
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
+    if offers(model, Touching) and outcome.stuck >= 0 and shrinker.slice(entries, outcome.stuck):
+        return shrinker.shrunk()
     short = len(entries) <= WINDOWS[-1]
     if short:
         shrinker.core = entries = list(entries)
@@ -96,9 +100,7 @@ def shrunk(
     of_reads = of_reads and not shrinker.cumulative
     if not (short and of_reads and shrinker.open_all()) and not (short and shrinker.forget_all()):
         shrinker.start(entries, outcome)
-    shrinker.shrink()
-    core = sorted(shrinker.core, key=lambda e: (e.call, e.ret))
-    return Core(core, shrinker.initial, not shrinker.spent and not shrinker.undecided)
+    return shrinker.shrunk()
 
 
 class _Shrinker:
@@ -192,6 +194,14 @@ class _Shrinker:
         if outcome.how == "search":
             self.core_cost = outcome.configurations
 
+    def slice(self, entries: Sequence[Entry], stuck: int) -> bool:
+        """Attempt a core of what an answer depends on: first of writes alone."""
+        last, model = entries[stuck], cast(Touching, self.model)
+        some = self._until([e for e in entries if e.call < last.ret], last.ret)
+        return self.attempt(
+            depended_on(last, some, model, lambda e: not self._reads(e))
+        ) or self.attempt(depended_on(last, some, model, lambda e: True))
+
     def _only(self, entries: Sequence[Entry], about: Sequence[Hashable]) -> bool:
         """Attempt a core without every trace of other values."""
         model = self.projectable
@@ -253,7 +263,12 @@ class _Shrinker:
             with contextlib.suppress(OutOfMemory):
                 self._subsets = Subsets(self.core, self.model)
 
-    def shrink(self) -> None:
+    def shrunk(self) -> Core:
+        self._shrink()
+        core = sorted(self.core, key=lambda e: (e.call, e.ret))
+        return Core(core, self.initial, not self.spent and not self.undecided)
+
+    def _shrink(self) -> None:
         """Relax as far as possible: first with re-checks limited to about twice the work that
         refutes the core itself, then with the full limit."""
         if self.initial is None and self._subsets is None:

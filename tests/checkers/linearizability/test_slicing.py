@@ -1,0 +1,72 @@
+"""Witnesses of commands on many keys have only what the wrong answer depends on."""
+
+from __future__ import annotations
+
+import random
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.checkers.linearizability.checker import check
+from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.slicing import depended_on
+from harness.checkers.witness import witnesses
+from harness.history import History, Op
+from harness.history.columns import freeze
+from harness.models.base import INCONSISTENT
+from targets.engine.model import CommandModel, _texts
+from targets.engine.protocol import Context
+from targets.engine.python import PythonEngine
+from targets.engine.resp import to_resp2
+
+SCRIPT = "return redis.call('SET', KEYS[1], redis.call('STRLEN', ARGV[1]))"
+keys = st.sampled_from("abcde")
+commands = st.one_of(
+    st.tuples(st.just("read"), st.tuples(st.just("MGET"), keys, keys)),
+    st.tuples(st.just("write"), st.tuples(st.just("APPEND"), keys, keys)),
+    st.tuples(st.just("write"), st.tuples(st.sampled_from(["RENAME", "COPY", "DEL"]), keys, keys)),
+    st.tuples(st.just("script"), st.tuples(*map(st.just, ("EVAL", SCRIPT, "1")), keys, keys)),
+)
+
+
+def executed(model: CommandModel, sent) -> list[Entry]:
+    """Return commands with their right replies, each overlapping the next one."""
+    engine, entries = PythonEngine(), []
+    for i, (f, words) in enumerate(sent):
+        outcome = engine.execute(tuple(map(str.encode, words)), Context(0, random.Random(0)))
+        reply = freeze(model.reply_of(words, _texts(to_resp2(outcome.reply))))
+        entries.append(Entry(f, (words, reply), True, 2 * i, 2 * i + 3))
+    return entries
+
+
+@given(st.lists(commands, min_size=1, max_size=25))
+def test_a_slice_of_a_right_history_is_right(sent) -> None:
+    model = CommandModel()
+    model.by_arguments = (SCRIPT,)
+    entries = executed(model, sent)
+    some = depended_on(entries[-1], entries, model, lambda e: not model.reads(e.f, e.value))
+    assert entries[-1] in some
+    state = model.init()
+    for e in some:
+        state = model.step(state, e.f, e.value, True)
+        assert state is not INCONSISTENT
+
+
+def test_nothing_is_left_out_beside_a_script_that_may_use_any_key() -> None:
+    model = CommandModel()
+    entries = executed(model, [("script", ("EVAL", SCRIPT, "1", "a", "b")), ("read", ("GET", "c"))])
+    assert depended_on(entries[-1], entries, model, lambda e: True) is None
+
+
+def test_a_witness_has_nothing_of_other_keys() -> None:
+    sent = [("write", ["SET", "a", "1"], "OK"), ("write", ["RENAME", "a", "b"], "OK")]
+    for n in range(1, 100):
+        sent += [("write", ["INCR", f"k{n % 7}"], (n + 6) // 7)]
+    sent += [("write", ["APPEND", "a", "x"], 1), ("read", ["GET", "b"], None)]
+    ops = []
+    for f, words, reply in sent:
+        ops.append(Op(len(ops), len(ops), "invoke", 0, f, [words, None]))
+        ops.append(Op(len(ops), len(ops), "ok", 0, f, [words, reply]))
+    (witness,) = witnesses(check(History(ops), CommandModel()).evidence)
+    assert list(witness.operations) == [0, 2, len(ops) - 2]
+    assert witness.orders[0].next[0]["why"] == "it does not fit the state b: 1"
