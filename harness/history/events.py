@@ -21,13 +21,15 @@ START, STOP = "start-", "stop-"
 
 class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
     """A fault was injected, as described by `did`, or skipped, for the reason in `skipped`.
-    `number`: identifies the fault, to match its end."""
+    `number`: identifies the fault, to match its end. `waited`: ns until there was a primary to
+    act on."""
 
     fault: str
     number: int = 0
     arguments: dict[str, Any] = {}
     did: dict[str, Any] = {}
     skipped: str | None = None
+    waited: int = 0
 
 
 class FaultEnded(msgspec.Struct, frozen=True, kw_only=True):
@@ -446,8 +448,9 @@ T = TypeVar("T")
 
 
 class Event(msgspec.Struct, Generic[T_co], frozen=True, kw_only=True):
-    """An event with its place in the history. `index`, `time` (nanoseconds): of the invocation.
-    `ended`: the time of the completion, if there is one. `error`: why the event failed, if so."""
+    """An event with its place in the history. `index`, `time` (nanoseconds): of the invocation;
+    of a fault that waited for an election, when that was over. `ended`: the time of the completion,
+    if there is one. `error`: why the event failed, if so."""
 
     index: int
     time: int
@@ -492,7 +495,9 @@ def invoked(what: What) -> tuple[str, Any]:
 def completed(what: What) -> Any:
     """Return the value of an event's completion."""
     if isinstance(what, FaultBegan):
-        return {"did": what.did} if what.skipped is None else {"skipped": what.skipped}
+        if what.skipped is not None:
+            return {"skipped": what.skipped}
+        return {"did": what.did, "waited": what.waited} if what.waited else {"did": what.did}
     if isinstance(what, FaultEnded):
         return {"effective": what.effective, "effect": what.effect}
     return msgspec.to_builtins(what) or None
@@ -517,6 +522,7 @@ class _Fault(msgspec.Struct):
     arguments: dict[str, Any] = {}
     did: dict[str, Any] = {}
     skipped: str | None = None
+    waited: int = 0
     effective: bool = False
     effect: dict[str, Any] = {}
 
@@ -550,7 +556,7 @@ def read(pairs: Iterable[Pair]) -> Events:
             events.append(
                 Event(
                     index=p.invoke.index,
-                    time=p.invoke.time,
+                    time=p.invoke.time + (what.waited if isinstance(what, FaultBegan) else 0),
                     ended=None if done is None else done.time,
                     what=what,
                     error=None if done is None else done.error,
@@ -575,6 +581,7 @@ def _read(p: Pair) -> What | None:
                 arguments=asked.arguments,
                 did=done.did,
                 skipped=done.skipped,
+                waited=done.waited,
             )
         return FaultEnded(
             fault=name, number=asked.number, effective=done.effective, effect=done.effect

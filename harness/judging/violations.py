@@ -12,6 +12,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from harness.checkers.claims import counter
 from harness.checkers.claims.findings import Finding
 from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.entry import Entry
@@ -78,7 +79,9 @@ def wrong_one(violation: Violation, recorded: Recorded) -> int | None:
 def _place(violation: Violation, recorded: Recorded) -> tuple[int, bool, int, int]:
     """Return the rank, and how much there is to follow: operations, and the time between them."""
     its = [recorded.by_index[each.index].invoke.time for each in violation.operations]
-    return RANKS.index(violation.rank), not its, len(its), max(its, default=0) - min(its, default=0)
+    # A sum alone does not show which increments it lacks.
+    untold = not its or (violation.kind == counter.LOW and len(its) == 1)
+    return RANKS.index(violation.rank), untold, len(its), max(its, default=0) - min(its, default=0)
 
 
 def _proves(name: str, claims: Mapping[str, Verdict]) -> bool:

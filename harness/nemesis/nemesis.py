@@ -54,27 +54,29 @@ class Nemesis:
 
     async def _begin(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
         try:
-            injected = await self._inject(name, arguments)
+            injected, waited = await self._inject(name, arguments)
         except Skipped as e:
             sometimes("a fault did not fit the state of the system")
             return FaultBegan(fault=name, number=number, skipped=str(e))
         if self._injected:
             _mark_meeting(self._system, len(self._injected) + 1)
         self._injected[number] = name, injected
-        return FaultBegan(fault=name, number=number, did=injected.did)
+        return FaultBegan(fault=name, number=number, did=injected.did, waited=waited)
 
-    async def _inject(self, name: str, arguments: dict[str, Any]) -> Injected:
-        """Inject a fault; if it needs a primary and none is known, wait for an election."""
+    async def _inject(self, name: str, arguments: dict[str, Any]) -> tuple[Injected, int]:
+        """Inject a fault; if it needs a primary and none is known, wait for an election. Return how
+        long that took, too, in ns."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + ELECTION_S
+        began, waited = loop.time(), 0.0
         while True:
             try:
-                return await self._faults[name].inject(self._system, arguments)
+                return await self._faults[name].inject(self._system, arguments), int(waited * 1e9)
             except NoPrimary:
-                if loop.time() >= deadline:
+                if loop.time() >= began + ELECTION_S:
                     raise
             sometimes("a fault waited for an election")
             await asyncio.sleep(RETRY_S)
+            waited = loop.time() - began
 
     async def _end(self, name: str, number: int) -> FaultEnded:
         if number not in self._injected:

@@ -7,7 +7,13 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.linearizability.actions import LOCKS, PAST, action_text, is_command
+from harness.checkers.linearizability.actions import (
+    LOCKS,
+    PAST,
+    action_text,
+    is_command,
+    words_text,
+)
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair
@@ -130,10 +136,10 @@ def lines_of(its: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
     f, value, known = its["f"], its["value"], its["outcome"] == "ok"
     if "label" in its:  # which a claim of a user may have given
         return [str(its["label"])]
-    if isinstance(value, list) and is_command(freeze(value)):
-        return [" ".join(value[0]) + (f": {_brief(value[1])}" if known else "")]
     if f == "watched" and _is_watched(value):
         return _watched(value, known=known)
+    if isinstance(value, list) and is_command(freeze(value)):
+        return [words_text(value[0]) + (f": {_brief(value[1])}" if known else "")]
     if f == "listen" and known and _are_subscriptions(value):
         return [f"{name} heard {_brief(each.get('heard'))}" for name, each in value.items()] or [f]
     if is_transaction(value):
@@ -169,7 +175,7 @@ def _is_watched(value: Any) -> bool:
 
 def _watched(value: Sequence[Any], *, known: bool) -> list[str]:
     (_, key, first, inside), replies = value[:2]
-    before, executed = " ".join(map(str, first)), f"EXEC of {' '.join(map(str, inside))}"
+    before, executed = words_text(first), f"EXEC of {words_text(inside)}"
     if known and replies:
         before += f": {_brief(replies[0])}"
         executed += ": aborted" if replies[1] is None else f": {_brief(replies[1])}"

@@ -86,7 +86,8 @@ def _primaries(recorded: Recorded, end: int) -> Iterator[Line]:
             _piece(*up, end, f"{node} was the primary", node)
             for (since, node), until in zip(its, ends, strict=True)
             if node is not None
-            for up in without(ended.get(node, ()), since, until)
+            # One that was killed as soon as it was known has been the primary, too.
+            for up in [*without(ended.get(node, ()), since, until)] or [(since, since)]
         ]
         name = "primary" if len(by_shard) == 1 else f"{shard} primary"
         yield Line(name=name, kind="primary", pieces=pieces)

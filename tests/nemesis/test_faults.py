@@ -15,7 +15,7 @@ from harness.environments.external import ExternalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed, UsageError
 from harness.generators import NANOS, TimeLimit
-from harness.history import NEMESIS, History, Op
+from harness.history import NEMESIS, History, Op, Pair
 from harness.history.events import FaultBegan, FaultEnded, invoked, read
 from harness.history.record import PlannedFault, TargetInfo
 from harness.nemesis import catalogue, grudges, victims
@@ -589,7 +589,9 @@ def test_a_fault_on_the_primary_waits_for_an_election(monkeypatch: pytest.Monkey
         done = await nemesis.invoke(start("kill", 0, victim="primary"))
         assert "no node is known to be the primary" in str(done.value)
         asyncio.get_running_loop().call_later(0.1, setattr, s.target, "leads", "n2")
-        await nemesis.invoke(start("kill", 1, victim="primary"))
+        asked = start("kill", 1, victim="primary")
+        (began,) = read([Pair(asked, await nemesis.invoke(asked))])
         assert s.env.dead == {"n2"}
+        assert began.time >= 0.09 * NANOS, "it is told after the election"
 
     asyncio.run(main())

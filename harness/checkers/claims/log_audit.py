@@ -16,7 +16,7 @@ from harness.checkers.claims.findings import (
     process_of,
     seconds,
 )
-from harness.checkers.linearizability.actions import action_text
+from harness.checkers.linearizability.actions import action_text, noun_of_key
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
@@ -210,7 +210,7 @@ def _is_keyed(value: Any) -> bool:
 
 def _about(pair: Pair) -> str:
     value = pair.invoke.value
-    return f"key {value[0]}: " if _is_keyed(value) else ""
+    return f"{noun_of_key([pair.invoke.f])} {value[0]}: " if _is_keyed(value) else ""
 
 
 def _did(pair: Pair) -> str:

@@ -131,8 +131,7 @@ class TimesToLive:
         findings.add(
             MOVED,
             f"key {key}: {process_of(asked)} was told{at_node(asked)} at {ended(asked)} that "
-            f"{left_ms} ms are left, but it was set for {_lease(written)} from "
-            f"{seconds(written.invoke.time)} to {ended(written)}",
+            f"{left_ms} ms are left, but it was set for {_lease(written)} {_when(written)}",
             [*_set_row(written), (asked, f"{left_ms} ms are left")],
         )
         return False
@@ -244,8 +243,7 @@ class TimesToLive:
         findings.add(
             kind,
             f"key {key}: {process_of(read)} {_saw(read)}{at_node(read)} at {ended(read)}, {when}; "
-            f"it was set for {_lease(written)} from {seconds(written.invoke.time)} to "
-            f"{ended(written)}",
+            f"it was set for {_lease(written)} {_when(written)}",
             [*_set_row(written), *others, (read, _saw(read))],
         )
 
@@ -331,6 +329,11 @@ def _first_presence(written: Pair, reads: list[Pair]) -> Pair | None:
     if written.type == "ok":
         showing.append(written)
     return min(showing, key=_end, default=None)
+
+
+def _when(written: Pair) -> str:
+    began, end = seconds(written.invoke.time), ended(written)
+    return f"at {end}" if began == end else f"between {began} and {end}"
 
 
 def _lease(written: Pair) -> str:

@@ -223,9 +223,9 @@ function inWords(f, value, answered) {
     return (more <= 1 ? told : [...told.slice(0, BRIEF), `and ${more} more steps`]).join(", ");
   }
   const [first, second, third] = list;
-  if ((list.length === 2 || list.length === 4) && isWords(first))
-    return first.join(" ") + (answered ? `: ${brief(second)}` : "");
   if (f === "watched" && first?.[0] === "WATCH") return watchedInWords(first, answered && second);
+  if ((list.length === 2 || list.length === 4) && isWords(first))
+    return typed(first) + (answered ? `: ${brief(second)}` : "");
   if (f === "listen" && answered && value?.constructor === Object)
     return (
       Object.entries(value)
@@ -252,7 +252,7 @@ function watchedInWords([, key, first, inside], replies) {
   const [before, after] = replies
     ? [`: ${brief(replies[0])}`, `: ${replies[1] === null ? "aborted" : brief(replies[1])}`]
     : ["", ""];
-  return `WATCH ${key}, ${first.join(" ")}${before}, EXEC of ${inside.join(" ")}${after}`;
+  return `WATCH ${key}, ${typed(first)}${before}, EXEC of ${typed(inside)}${after}`;
 }
 
 /**
@@ -269,9 +269,26 @@ const ANSWERS = {
 
 /** @param {any} value */
 function isWords(value) {
+  /** @param {any} word */
+  const isNested = (word) => Array.isArray(word) && typeof word[0] === "string";
   return (
-    Array.isArray(value) && value.length > 0 && value.every((word) => typeof word === "string")
+    isNested(value) &&
+    value.every((/** @type {any} */ word) => typeof word === "string" || isNested(word))
   );
+}
+
+/**
+ * Returns a command as `words_text` of harness/checkers/linearizability/actions.py does.
+ * @param {any[]} words
+ * @returns {string}
+ */
+function typed(words) {
+  const told = words.map((word) => {
+    if (!Array.isArray(word)) return String(word);
+    if (word.length === 2 && typeof word[1] === "number") return `(${word[1]} bytes)`;
+    return word.length === 1 ? String(word[0]) : `[${typed(word)}]`;
+  });
+  return told.join(" ");
 }
 
 /**
