@@ -15,6 +15,7 @@ import click
 
 from harness.cli.stdout import Lasting as Lasting  # was made here
 from harness.history.record import Results, RunRecord
+from harness.history.sentences import counted
 from harness.history.wording import named
 from harness.printing import Styled, as_line, command_line, echo
 from harness.results import Run
@@ -124,7 +125,8 @@ def print_verdict(results: Results, folder: Run, record: RunRecord) -> None:
     for term in terms[:TERMS]:
         echo(f"  lost      {term}")
     if terms[TERMS:]:
-        echo(f"  lost      and more, in {len(terms) - TERMS} other terms: the report has all")
+        others = counted(len(terms) - TERMS, "other term")
+        echo(f"  lost      and more, in {others}: the report has all")
     for name, claim in claims.items():
         mark = WORDS[claim.valid] if claim.judged else "measured"
         echo(f"  {mark:8}  {name}: {claim.why}")
