@@ -115,9 +115,17 @@ class Subject:
         return freeze(self.how.initial)
 
     @cached_property
+    def grouped(self) -> bool:
+        """Whether transactions are [group, steps]: as given, else as the first one is."""
+        if self.how.independent is not None or not self.pairs:
+            return bool(self.how.independent)
+        first = self.pairs[0].invoke.value
+        return _may_be_keyed(first) and _is_steps(first, True) and self._may_be_keyed
+
+    @cached_property
     def of_transactions(self) -> bool:
         """Whether the operations are lists of steps."""
-        grouped = bool(self.how.independent)
+        grouped = self.grouped
         if self.scanned is not None:
             named = any(f.startswith("txn") for f in self.names)
             return named or self.scanned.has_transactions(grouped=grouped)
@@ -131,7 +139,7 @@ class Subject:
         with self.file.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as text:
             if all(text.find(word.encode()) < 0 for word in ROWS):
                 return False  # most have none, and need not be read for that
-        grouped = bool(self.how.independent)
+        grouped = self.grouped
         values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
         return self.of_transactions and any(step[0] in ROWS for its in values for step in its or ())
 
@@ -275,7 +283,7 @@ def _weak(subject: Subject, model: str) -> Verdict:
 
 def levels_of(subject: Subject) -> Levels:
     """Return the judge of the transactions of a history. Raises ValueError as `Levels` does."""
-    grouped, timed = bool(subject.how.independent), subject.form.timed
+    grouped, timed = subject.grouped, subject.form.timed
     core = None
     if subject.scanned is not None:
         core = subject.scanned.transactions(

@@ -212,13 +212,13 @@ def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
 def _answering(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield when a node answered as the primary, without longer breaks."""
     spans: dict[str, list[list[int]]] = {}
-    for pair in recorded.pairs:
-        if (done := pair.done) is not None and done.role == "primary" and done.node is not None:
+    for pair in recorded.primary_pairs:  # only reads ask a node for its role
+        if (done := pair.done) is not None and done.type == "ok" and done.node is not None:
             its = spans.setdefault(done.node, [])
             if not its or done.time - its[-1][1] > ANSWERS_NS:
                 its.append([done.time, done.time])
             its[-1][1] = max(its[-1][1], done.time)
-    for node, its in spans.items():
+    for node, its in sorted(spans.items()):
         for begin, end in its:
             told = f"{node} answers as the primary"
             yield node, _period(begin, end, "primary", told, "primary")

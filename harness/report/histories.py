@@ -9,7 +9,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.performance import series
+from harness.checkers.claims.performance import ENOUGH, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real
@@ -90,5 +90,5 @@ def _part(shown: Shown, folder: str) -> Mapping[str, Any]:
         "anomalies": [a for a in evidence.get("anomalies", ()) if a["why"] not in verdict.why],
         "evidence": evidence_rows(evidence),
         "counts": counts,
-        "still": charts.still(series(pairs)) if timed else None,
+        "still": charts.still(series(pairs)) if timed and len(pairs) >= ENOUGH else None,
     }

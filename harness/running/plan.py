@@ -43,8 +43,8 @@ LEASES = 4  # how many a cut lasts: another node must have time to become the pr
 # One cycle of so many ends about when another node takes over, so that both meet.
 MEETING = 3
 NEAR_MS = (-150, 100)  # from the time of the takeover: what was held arrives within 200 ms
-# Sentinels demote a primary that was cut off 8 s after they reach it again. An application stays
-# with it so long: a fault on the new one would hit nobody, and may get the old one elected again.
+# Sentinels demote a primary that was cut off 8 to 10 s after they reach it again. An application
+# stays with it so long: a fault on the new one would hit nobody, and may get the old one elected.
 DEMOTED_MS = 9000
 
 

@@ -14,7 +14,7 @@ import pytest
 from harness.checkers.files import Reading, Subject, check_file
 from harness.checkers.isolation import LEVELS, Isolation
 from harness.errors import UsageError
-from harness.history import History, Op
+from harness.history import History, Op, encode
 from harness.history.recorded import Recorded
 from tests.checkers.isolation import rows
 
@@ -116,3 +116,14 @@ def test_zero_is_initial_only_for_keys_to_which_nobody_writes_it(tmp_path: Path)
     why = check_file(path, Reading(model="read-atomic", format_name="plume")).verdict.why
     assert "read nothing from key 11" in why
     assert "but also its 0 from key 1" in why
+
+
+@pytest.mark.parametrize("seen", [1, 1.5])  # fractions are left to the reader in Python
+def test_groups_in_a_history_of_a_run_need_no_option(tmp_path: Path, seen: float) -> None:
+    steps = [[0, [["w", "x", seen]]], [1, [["r", "x", None]]], [0, [["r", "x", seen]]]]
+    events = [(kind, value) for value in steps for kind in ("invoke", "ok")]
+    path = tmp_path / "history.jsonl"
+    path.write_bytes(
+        b"".join(encode(Op(i, i, kind, 0, "txn", v)) + b"\n" for i, (kind, v) in enumerate(events))
+    )
+    assert check_file(path, Reading(model="strict-serializable")).verdict.valid is True
