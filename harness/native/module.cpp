@@ -284,7 +284,7 @@ NB_MODULE(_core, m) {
       "edn_lines",
       [](nb::bytes text) -> nb::object {
         auto lines = EdnToJson({text.c_str(), text.size()}, true).lines([](size_t) {});
-        return lines ? nb::object(nb::bytes(lines->data(), lines->size())) : nb::none();
+        return lines ? nb::object(nb::bytes(lines->text().data(), lines->size())) : nb::none();
       },
       nb::arg("text"),
       "Return the operations of a history in EDN as lines of JSON, or None if it has anything "
