@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -26,6 +28,7 @@ from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.formats import columns_file, format_of
 from harness.formats.scanned import Events, Scanned, scan
+from harness.formats.text import head
 from harness.history.columns import Columns, freeze
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
@@ -67,13 +70,20 @@ class Checked:
     subject: Subject | None = None
 
 
+# A value [group, steps], in JSON or EDN. It must be known before the file is read.
+_GROUPED: Final = re.compile(
+    r"""(?:"value":|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":](?:r|w|append)["\s]"""
+)
+
+
 class Subject:
     """The history in a file, which is read on demand. `ours`: it is of a run of the harness."""
 
     def __init__(self, path: Path, how: Reading) -> None:
         self.file = path / "history.jsonl" if path.is_dir() else path
-        self.how = how
         self.form = format_of(self.file, how.format_name)
+        grouped = how.independent is None and _GROUPED.search(head(self.file))
+        self.how = dataclasses.replace(how, independent=True) if grouped else how
         self.ours = (self.file.parent / "test.json").exists()
         self.warnings: list[str] = []
         self._was_read = False
@@ -115,17 +125,9 @@ class Subject:
         return freeze(self.how.initial)
 
     @cached_property
-    def grouped(self) -> bool:
-        """Whether transactions are [group, steps]: as given, else as the first one is."""
-        if self.how.independent is not None or not self.pairs:
-            return bool(self.how.independent)
-        first = self.pairs[0].invoke.value
-        return _may_be_keyed(first) and _is_steps(first, True) and self._may_be_keyed
-
-    @cached_property
     def of_transactions(self) -> bool:
         """Whether the operations are lists of steps."""
-        grouped = self.grouped
+        grouped = bool(self.how.independent)
         if self.scanned is not None:
             named = any(f.startswith("txn") for f in self.names)
             return named or self.scanned.has_transactions(grouped=grouped)
@@ -139,7 +141,7 @@ class Subject:
         with self.file.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as text:
             if all(text.find(word.encode()) < 0 for word in ROWS):
                 return False  # most have none, and need not be read for that
-        grouped = self.grouped
+        grouped = bool(self.how.independent)
         values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
         return self.of_transactions and any(step[0] in ROWS for its in values for step in its or ())
 
@@ -283,7 +285,7 @@ def _weak(subject: Subject, model: str) -> Verdict:
 
 def levels_of(subject: Subject) -> Levels:
     """Return the judge of the transactions of a history. Raises ValueError as `Levels` does."""
-    grouped, timed = subject.grouped, subject.form.timed
+    grouped, timed = bool(subject.how.independent), subject.form.timed
     core = None
     if subject.scanned is not None:
         core = subject.scanned.transactions(

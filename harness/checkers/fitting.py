@@ -122,7 +122,7 @@ class _Fitting:
         """Judge the levels of isolation."""
         subject, timed = self._subject, self._subject.form.timed
         known = [name for name, its in reversed([*LEVELS.items()]) if timed or not its.timed]
-        grouped = subject.grouped
+        grouped = bool(subject.how.independent)
         try:
             judge = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
         except Repeated as e:

@@ -69,7 +69,7 @@ def contents_of(frozen: Frozen) -> Contents:
         return Contents("sorted-set", len(value), _words(m for _, m in value.order), scores)
     groups = tuple(
         Consuming(
-            name.decode(),
+            name.decode(errors="replace"),
             id_text(group.last_id).decode(),
             tuple(id_text(i).decode() for i in group.pending),
             group.last_id < value.top_id,

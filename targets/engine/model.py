@@ -358,7 +358,7 @@ class CommandModel:
         if isinstance(state, AnyOf):
             return " or ".join(sorted(map(self.told, state.states))[:TOLD_KEYS])
         keys = [
-            f"{item.key.decode('latin-1')}: {contents_of(item.value).told()}"
+            f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).told()}"
             for item in state[:TOLD_KEYS]
         ]
         more = [f"{len(state) - TOLD_KEYS} more keys"] * (len(state) > TOLD_KEYS)
@@ -367,15 +367,20 @@ class CommandModel:
     def reads(self, f: str, value: Any) -> bool:
         return f == "read" and not _changes(find(self._commands, _encoded(value[0])))
 
-    def touched(self, f: str, value: Any) -> Sequence[str] | None:
+    def touched(self, f: str, value: Any) -> Sequence[bytes] | None:
+        def named(words: Sequence[Any]) -> Sequence[bytes]:
+            command = _encoded(words)
+            return _keys_of(find(self._commands, command), command)
+
         if f == "expire":
-            return [value[0]]
+            return [value[0].encode()]
         if f == "watched":
             _, key, first, inside = value[0]
-            return [key, *self.keys_of(first), *self.keys_of(inside)]
+            return [key.encode(), *named(first), *named(inside)]
         if f == "script":
-            return value[0][3:] if value[0][1] in self.by_arguments else None
-        return self.keys_of(value[0])
+            known = len(value[0]) > 1 and value[0][1] in self.by_arguments
+            return _encoded(value[0])[3:] if known else None
+        return named(value[0])
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         if isinstance(state, AnyOf):

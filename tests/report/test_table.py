@@ -206,6 +206,7 @@ def test_the_table_says_it_as_the_pictures_do(table) -> None:
         ("read", {"0": 10, "1": 12}, "ok"), ("txn", [["r", 1, 2], ["append", 2, 3]], "ok"),
         ("txn", [["r", 1, None], ["w", 2, 3]], "info"), ("txn", [["r", 1, None]], "info"),
         ("txn", [["w", n, n] for n in range(9)], "ok"), ("set", [["SET", "a", "b"], "OK"], "ok"),
+        ("read", [["a", ["b", 2]], 5], "ok"),
         ("write", [["SET", "a", ["x", 5000], ["é"]], "OK", 5, 6], "ok"),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", [1]], 5, 6], "ok"),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6], "ok"),

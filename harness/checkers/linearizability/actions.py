@@ -171,7 +171,7 @@ def is_command(value: Any) -> bool:
         and isinstance(value[0], tuple)
         and bool(value[0])
         and isinstance(value[0][0], str)
-        and all(isinstance(word, str) or _is_nested(word) for word in value[0])
+        and all(isinstance(w, str) or (_is_nested(w) and value[0][0].isupper()) for w in value[0])
         and not _is_transaction(value)
     )
 

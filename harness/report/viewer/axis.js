@@ -22,9 +22,9 @@ views.set("axis", async (place, shown) => {
   const draw = async () => {
     if (!all.count || !all.timed) return;
     const points = await pointsOf({ ...all }); // which change meanwhile in a run that goes on
-    if (axis) return axis.take(shown.document.axis, points);
     if (all.count > COUNTED) await breathe();
-    axis ??= new TimeAxis(shown.document.axis, points);
+    if (axis) return axis.take(shown.document.axis, points);
+    axis = new TimeAxis(shown.document.axis, points);
     place.append(axis.view);
     place.dataset.drawn = "";
     await axis.draw();

@@ -267,14 +267,18 @@ const ANSWERS = {
   contains: (each, is) => `${brief(each)}: ${brief(is)}`,
 };
 
+/** @param {string} text */
+function isUpper(text) {
+  return text === text.toUpperCase() && text !== text.toLowerCase();
+}
+
 /** @param {any} value */
 function isWords(value) {
   /** @param {any} word */
   const isNested = (word) => Array.isArray(word) && typeof word[0] === "string";
-  return (
-    isNested(value) &&
-    value.every((/** @type {any} */ word) => typeof word === "string" || isNested(word))
-  );
+  /** @param {any} word */
+  const fits = (word) => typeof word === "string" || (isNested(word) && isUpper(value[0]));
+  return isNested(value) && value.every(fits);
 }
 
 /**

@@ -70,3 +70,15 @@ def test_a_witness_has_nothing_of_other_keys() -> None:
     (witness,) = witnesses(check(History(ops), CommandModel()).evidence)
     assert list(witness.operations) == [0, 2, len(ops) - 2]
     assert witness.orders[0].next[0]["why"] == "it does not fit the state b: 1"
+
+
+def test_a_key_is_the_same_however_an_operation_names_it() -> None:
+    model = CommandModel()
+    model.by_arguments = (SCRIPT,)
+    named = [
+        ("expire", ("é", 5)), ("write", (("SET", "é", "1"), None)),
+        ("script", (("EVAL", SCRIPT, "1", "é", "é"), None)),
+        ("watched", (("WATCH", "é", ("GET", "é"), ("DEL", "é")), None)),
+    ]  # fmt: skip
+    assert {key for each in named for key in model.touched(*each)} == {"é".encode()}
+    assert not model.touched("write", (("WATCH", "a"), "OK"))
