@@ -252,6 +252,10 @@ class RecordedCommands:
         states: Iterable[Any] = state.states if isinstance(state, AnyOf) else (state,)
         return any(each.unknown for each in states)
 
+    def width(self, state: Any) -> int:
+        """Return for how many states one stands."""
+        return len(state.states) if isinstance(state, AnyOf) else 1
+
     # --- steps
 
     def init(self) -> Hashable:

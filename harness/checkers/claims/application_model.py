@@ -130,6 +130,10 @@ class ServerModel(Model, Protocol):
         elements, if that alone differs."""
         ...
 
+    def width(self, state: Any) -> int:
+        """Return for how many states one stands, where the server chose and did not tell."""
+        ...
+
     def is_open(self, state: Any) -> bool:
         """Return whether some keys may hold anything in a state."""
         ...

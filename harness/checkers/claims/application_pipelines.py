@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,6 +21,8 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
+
+WIDTH: Final = 5  # further states that may be executed for each configuration of a budget
 
 
 class UnderWay:
@@ -89,13 +91,32 @@ class _Turn(NamedTuple):
     least: int
 
 
+class _TooWide(Exception):
+    """States stood for more others than a budget allows."""
+
+
+class _Counted:
+    """The steps of a model, counted. A budget counts configurations, but one state may stand for
+    many: each write of unknown outcome may double them, if its key may have expired."""
+
+    def __init__(self, model: ServerModel, budget: Budget) -> None:
+        self._model = model
+        self._left = WIDTH * budget.configurations
+
+    def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        self._left -= self._model.width(state) - 1
+        if self._left < 0:
+            raise _TooWide
+        return self._model.step(state, f, value, known)
+
+
 class _From:
     """A model that begins in another state."""
 
     recurs = True
     cost = 50
 
-    def __init__(self, model: ServerModel, state: Any) -> None:
+    def __init__(self, model: _Counted, state: Any) -> None:
         self.step = model.step
         self._state = state
 
@@ -110,7 +131,7 @@ class _InTurn:
     recurs = True
     cost = 50
 
-    def __init__(self, model: ServerModel, state: Any, lines: int) -> None:
+    def __init__(self, model: _Counted, state: Any, lines: int) -> None:
         self._step = model.step
         self._begins = state, (0,) * lines
 
@@ -137,11 +158,15 @@ def decide(
     some = sorted(operations, key=lambda op: op.call)
     entries = [_entry(op, until) for op in some]
     turns = _turns(some)
-    if not turns:
-        return some, decide_entries(entries, _From(model, state), budget)
-    lines = 1 + max(turn.line for turn in turns.values())
-    entries = [replace(e, value=(turns.get(i), e.value)) for i, e in enumerate(entries)]
-    return some, decide_entries(entries, _InTurn(model, state, lines), budget)
+    counted = _Counted(model, budget)
+    searched: _From | _InTurn = _From(counted, state)
+    if turns:
+        searched = _InTurn(counted, state, 1 + max(turn.line for turn in turns.values()))
+        entries = [replace(e, value=(turns.get(i), e.value)) for i, e in enumerate(entries)]
+    try:
+        return some, decide_entries(entries, searched, budget)
+    except _TooWide:
+        return some, Outcome(None, "configurations", configurations=budget.configurations)
 
 
 def _turns(operations: Sequence[Done]) -> dict[int, _Turn]:
