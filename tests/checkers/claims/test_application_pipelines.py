@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import count
 from typing import Any
 
 import pytest
@@ -10,8 +11,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.checkers.claims.application_operations import by_database
+from harness.checkers.claims.application_pipelines import decide
 from harness.checkers.claims.application_replay import Replay
+from harness.checkers.linearizability.outcome import Budget
 from harness.checkers.verdict import worst
+from harness.history.columns import OPEN
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from targets.engine.model_recorded import RecordedCommands
@@ -91,3 +95,26 @@ def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
     (operations,) = by_database(history(*commands).pairs, model).values()
     replay.run(operations)
     assert not replay.doubts
+
+
+def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> None:
+    """A write without an answer may have come after its key had expired."""
+    keys = [f"k{n}" for n in range(14)]
+    sent = [(1, 2 * n, 2 * n + 1, ["SET", k, "5", "EX", "600"], "OK") for n, k in enumerate(keys)]
+    sent += [(2 + n, 50 + n, 70 + n, ["INCR", key], None) for n, key in enumerate(keys)]
+    sent += [(1, 100 + n, 200 + n, ["GET", key], "6") for n, key in enumerate(keys)]
+    recorded = history(*sent, (1, 150, 250, ["GET", "other"], "never written"))
+    for op in recorded.history:
+        if op.type == "ok" and op.value[1][0][0] == "INCR":
+            op.type, op.value[1][3] = "info", None
+    model, steps = RecordedCommands(), count()
+    executed = model._executed
+
+    def counted(*given):
+        assert next(steps) < 20_000
+        return executed(*given)
+
+    monkeypatch.setattr(model, "_executed", counted)
+    (operations,) = by_database(recorded.pairs, model).values()
+    _, outcome = decide(model, model.init(), operations, OPEN - 1, Budget(configurations=2000))
+    assert outcome.valid is not True
