@@ -7,8 +7,9 @@ Times are in µs since the clients began, as in those columns.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate, groupby, pairwise
+from itertools import accumulate, chain, groupby, pairwise
 from typing import Any, Final
 
 import msgspec
@@ -211,17 +212,16 @@ def _primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
 
 def _answering(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield when a node answered as the primary, without longer breaks."""
-    spans: dict[str, list[list[int]]] = {}
+    by_node: defaultdict[str, list[int]] = defaultdict(list)
     for pair in recorded.primary_pairs:  # only reads ask a node for its role
         if (done := pair.done) is not None and done.type == "ok" and done.node is not None:
-            its = spans.setdefault(done.node, [])
-            if not its or done.time - its[-1][1] > ANSWERS_NS:
-                its.append([done.time, done.time])
-            its[-1][1] = max(its[-1][1], done.time)
-    for node, its in sorted(spans.items()):
-        for begin, end in its:
-            told = f"{node} answers as the primary"
-            yield node, _period(begin, end, "primary", told, "primary")
+            by_node[done.node].append(done.time)
+    for node, times in sorted(by_node.items()):
+        times.sort()
+        breaks = [(last, time) for last, time in pairwise(times) if time - last > ANSWERS_NS]
+        edges = [times[0], *chain.from_iterable(breaks), times[-1]]
+        for begin, end in zip(edges[::2], edges[1::2], strict=True):
+            yield node, _period(begin, end, "primary", f"{node} answers as the primary", "primary")
 
 
 def _period(begin: int, end: int, kind: str, sentence: str, *labels: str) -> Period:

@@ -123,7 +123,7 @@ def operations(
         numbers["outcome"].fromlist([OUTCOMES[done.type] for done in dones])
         names["process"].add([invoke.process for invoke in invokes])
         names["f"].add([invoke.f for invoke in invokes])
-        names["key"].add([_keys(invoke, keys_of) for invoke in invokes])
+        names["key"].add(_keys_of_all(invokes, keys_of))
         names["node"].add([done.node or "" for done in dones])
         names["error"].add([done.error or "" for done in dones])
         values.add(invokes, dones)
@@ -151,6 +151,13 @@ def operations(
 
 def _times(ops: Iterable[Op], *, timed: bool) -> list[int]:
     return [op.time // 1000 for op in ops] if timed else [op.index for op in ops]
+
+
+def _keys_of_all(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) -> list[str]:
+    try:
+        return [key for (key,) in map(keys_of, invokes)]  # most have one
+    except (TypeError, ValueError, LookupError, AttributeError):
+        return [_keys(invoke, keys_of) for invoke in invokes]
 
 
 def _keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
