@@ -21,8 +21,7 @@ START, STOP = "start-", "stop-"
 
 class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
     """A fault was injected, as described by `did`, or skipped, for the reason in `skipped`.
-    `number`: identifies the fault, to match its end. `waited`: ns until there was a primary to
-    act on."""
+    `number`: identifies the fault, to match its end. `waited`: ns for an election."""
 
     fault: str
     number: int = 0
@@ -448,9 +447,8 @@ T = TypeVar("T")
 
 
 class Event(msgspec.Struct, Generic[T_co], frozen=True, kw_only=True):
-    """An event with its place in the history. `index`, `time` (nanoseconds): of the invocation;
-    of a fault that waited for an election, when that was over. `ended`: the time of the completion,
-    if there is one. `error`: why the event failed, if so."""
+    """An event with its place in the history. `index`, `time` (ns): of the invocation, plus what a
+    fault `waited`. `ended`: the time of the completion, if any. `error`: why it failed, if so."""
 
     index: int
     time: int

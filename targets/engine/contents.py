@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from targets.engine.frozen import Frozen
+from targets.engine.frozen import Frozen, Item
 from targets.engine.resp import number_text
 from targets.engine.streams import id_text
 from targets.engine.values import Hash, Set, SortedSet
@@ -15,6 +15,7 @@ from targets.engine.words import Word, word_of
 
 HYPERLOGLOG = b"HYLL"
 TOLD_MAX = 40  # characters
+TOLD_KEYS = 3  # of a state, and states of several
 
 
 class Consuming(NamedTuple):
@@ -78,6 +79,20 @@ def contents_of(frozen: Frozen) -> Contents:
     )
     ids = tuple(id_text(i).decode() for i in value.entries)
     return Contents("stream", len(value), ids, (), value.last_id, groups)
+
+
+def told_states(states: Iterable[Sequence[Item]]) -> str:
+    """Return states in words, of which one is the right one."""
+    return " or ".join(sorted(map(_told, states))[:TOLD_KEYS])
+
+
+def _told(state: Sequence[Item]) -> str:
+    keys = [
+        f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).told()}"
+        for item in state[:TOLD_KEYS]
+    ]
+    more = [f"{len(state) - TOLD_KEYS} more keys"] * (len(state) > TOLD_KEYS)
+    return "; ".join([*keys, *more]) or "nothing"
 
 
 def _words(contents: Iterable[bytes]) -> tuple[Word, ...]:

@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.models.base import INCONSISTENT, unknown_operation
 from targets.engine.commands import commands_of
-from targets.engine.contents import Contents, contents_of
+from targets.engine.contents import Contents, contents_of, told_states
 from targets.engine.descriptions import documentation, information, names_of
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, Item, Items, frozen, size_of, thaw
@@ -61,7 +61,6 @@ from targets.engine.version import (
 from targets.engine.words import bytes_of, shortened
 
 STEPS_KEPT: Final = 100_000
-TOLD_KEYS: Final = 3  # of a state that is put into words
 TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
 WATCH: Final = "WATCH"
 SAME_ENGINE: Final = (
@@ -355,14 +354,8 @@ class CommandModel:
         return ()
 
     def told(self, state: Any) -> str:
-        if isinstance(state, AnyOf):
-            return " or ".join(sorted(map(self.told, state.states))[:TOLD_KEYS])
-        keys = [
-            f"{item.key.decode(errors='backslashreplace')}: {contents_of(item.value).told()}"
-            for item in state[:TOLD_KEYS]
-        ]
-        more = [f"{len(state) - TOLD_KEYS} more keys"] * (len(state) > TOLD_KEYS)
-        return "; ".join([*keys, *more]) or "nothing"
+        states: Iterable[Any] = state.states if isinstance(state, AnyOf) else [state]
+        return told_states(states)
 
     def reads(self, f: str, value: Any) -> bool:
         return f == "read" and not _changes(find(self._commands, _encoded(value[0])))
