@@ -2,7 +2,8 @@
 
 A replica that is promoted begins a new replication history: it gets a new replication id, and keeps
 the id of its former primary as its second one (`master_replid`, `master_replid2`). So of two
-primaries that one is older whose id is the second id of the other.
+primaries that one is older whose id is the second id of the other. That does not tell of a replica
+that never got its primary's history, as one that waits for its first copy: who promotes it says so.
 """
 
 from __future__ import annotations
@@ -47,9 +48,15 @@ class Lineage:
 
     def __init__(self) -> None:
         self._id: str | None = None
-        self._continued: dict[str, None] = {}  # ids that are another one's second id
+        self._node: str | None = None  # that has it
+        self._continued: dict[str, None] = {}  # ids that a promotion has replaced
         self._left: dict[str, None] = {}  # ids that clients left although nothing continues them
         self._waited = 0
+
+    def promoted(self, node: str) -> None:
+        """Note that an operator has promoted a node, whatever history it has."""
+        if self._id and node != self._node:
+            self._continued.setdefault(self._id)
 
     def newest(self, claims: Sequence[Claim]) -> str | None:
         """Return the node to follow now, None if no node claims to be a primary that is not older
@@ -73,5 +80,5 @@ class Lineage:
             known = self._continued if newest.second_id == self._id else self._left
             known.setdefault(self._id)
         self._left.pop(newest.id, None)
-        self._id = newest.id or self._id
+        self._id, self._node = newest.id or self._id, newest.node
         return newest.node

@@ -14,6 +14,7 @@ database recovers. If that fails, it is unknown.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -71,7 +72,7 @@ class OperatorFailover:
         self.control = ControlPath(env, options.credentials)
         self._now = Topology(self.shards())
         self._claims = Refreshed(env, self._ask_all, ASK_EVERY_NS)  # of external nodes only
-        self._lineages: dict[str, Lineage] = {}  # by shard
+        self._lineages: dict[str, Lineage] = defaultdict(Lineage)  # by shard
         self._reached: dict[str, None] = {}  # external nodes that ever answered
         self._doubts: dict[str, None] = {}
         self._first: dict[str, str] = {}  # by shard: the primary that external servers had
@@ -436,8 +437,7 @@ class OperatorFailover:
         by_shard = []
         for shard in self._now.shards:
             of_shard = [claims[node] for node in shard.nodes if node in claims]
-            lineage = self._lineages.setdefault(shard.name, Lineage())
-            self._announce(shard, lineage.newest(of_shard))
+            self._announce(shard, self._lineages[shard.name].newest(of_shard))
             by_shard.append(of_shard)
         return by_shard
 
@@ -530,6 +530,7 @@ class OperatorFailover:
     def _follow_promoted(self, shard: Shard, node: str) -> None:
         """Note that an operator has made a node the primary."""
         self._announce(shard, node)
+        self._lineages[shard.name].promoted(node)
         self._claims.outdate()
         self._promoted |= dict.fromkeys(shard.nodes, node)
 

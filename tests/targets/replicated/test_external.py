@@ -163,3 +163,30 @@ def test_what_was_asked_before_a_promotion_does_not_undo_it(tmp_path: Path) -> N
         return await asking
 
     assert asyncio.run(scenario()) == "n2"
+
+
+def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
+    tmp_path: Path, redis_server: Path
+) -> None:
+    """As right after `docker compose up`: its history does not continue that of the old primary,
+    which is cut off and does not hear of it."""
+    reserved = Ports()
+    ports = [reserved.take() for _ in range(2)]
+    servers = [
+        start(redis_server, tmp_path, ports[0], "--repl-diskless-sync", "yes",
+              "--repl-diskless-sync-delay", "600"),
+        start(redis_server, tmp_path, ports[1], "--replicaof", LOOPBACK, str(ports[0])),
+    ]  # fmt: skip
+
+    async def scenario() -> None:
+        async with attached(ports, tmp_path / "run") as target:
+            await target.promote("n2")
+            await target.doubts()  # asks all for their roles
+            assert target.primary_of("n1") == "n2"
+            assert await target.repoint(["n1", "n2"]) == ["n1"]
+
+    try:
+        asyncio.run(scenario())
+    finally:
+        for process in servers:
+            process.stop()

@@ -33,6 +33,17 @@ def test_a_former_primary_that_was_promoted_again_is_followed() -> None:
     assert lineage.newest([claim("n1", "c", "b"), claim("n2", "b", "a")]) == "n1"
 
 
+def test_a_promoted_replica_is_followed_although_it_has_another_history() -> None:
+    lineage = Lineage()
+    lineage.newest([claim("n1", "a")])
+    lineage.promoted("n2")
+    assert lineage.newest([claim("n1", "a", offset=900)]) is None
+    both = [claim("n1", "a", offset=900), claim("n2", "b", "x", offset=0)]
+    assert lineage.newest(both) == "n2"
+    lineage.promoted("n2")  # as after an answer that came late
+    assert lineage.newest(both) == "n2"
+
+
 def test_the_present_primary_is_kept_beside_an_independent_one() -> None:
     lineage = Lineage()
     assert lineage.newest([claim("n1", "a", offset=1), claim("n2", "x", offset=9)]) == "n2"
