@@ -32,6 +32,7 @@ class Dependencies {
   // `kinds`: of the edges to find.
   Dependencies(const Steps& steps, const Versions& versions, uint8_t kinds)
       : nodes(steps.size()), steps_(steps), versions_(versions), kinds_(kinds) {
+    edges.reserve(2 * steps.what.size() + steps.size());  // pages that are not used cost nothing
     behind_.assign(steps.keys(), -1);
     ahead_.assign(steps.keys(), -1);
     for (int32_t t = 0; t < steps.size(); t++)

@@ -15,7 +15,10 @@ class SessionLines {
   Steps steps;                   // until somebody takes them
 
   explicit SessionLines(std::string_view text) : text_(text), at_(text.data()) {
-    steps.reserve(text.size() / LINE_USUAL);
+    size_t lines = text.size() / LINE_USUAL;
+    steps.reserve(lines);
+    begins.reserve(lines);
+    numbers_.reserve(lines);
     while (at_ < end()) read_line();
     if (begins.empty()) throw Unusual();
     steps.end();

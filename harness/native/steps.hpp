@@ -262,6 +262,26 @@ struct Steps {
   // complete.
   // `lists_are_values`: registers begin with a list.
   std::vector<int32_t> finish(bool lists_are_values) {
+    std::vector<int32_t> wrong;
+    if (std::ranges::find(what, Step::list) != what.end()) wrong = tell_lists(lists_are_values);
+    if (std::ranges::find(value, EMPTY) != value.end()) read_empty_as_nil();
+    return wrong;
+  }
+
+ private:
+  struct Appended {
+    Token token;
+    int32_t before;  // what the transaction had appended to the same key, or -1
+  };
+  struct LastOwn {
+    int32_t transaction = 0;  // the number of transactions then
+    Own its;
+  };
+  std::vector<Appended> own_;      // by the transaction that was begun last
+  std::vector<LastOwn> last_own_;  // by key
+
+  // Note which keys are lists; return those that are registers and were read as lists.
+  std::vector<int32_t> tell_lists(bool lists_are_values) {
     std::vector<uint8_t> plain(keys(), lists_are_values), listed(keys());
     for (size_t i = 0; i < what.size(); i++) {
       plain[key[i]] |= what[i] == Step::write || (what[i] == Step::read && value[i] != NIL);
@@ -278,21 +298,8 @@ struct Steps {
       what[i] = Step::read;
       value[i] = NIL;
     }
-    if (std::find(value.begin(), value.end(), EMPTY) != value.end()) read_empty_as_nil();
     return wrong;
   }
-
- private:
-  struct Appended {
-    Token token;
-    int32_t before;  // what the transaction had appended to the same key, or -1
-  };
-  struct LastOwn {
-    int32_t transaction = 0;  // the number of transactions then
-    Own its;
-  };
-  std::vector<Appended> own_;      // by the transaction that was begun last
-  std::vector<LastOwn> last_own_;  // by key
 
   // An empty list that was read stands for nil, unless it may have been written to its key.
   void read_empty_as_nil() {

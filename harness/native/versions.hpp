@@ -57,20 +57,23 @@ class Versions {
   explicit Versions(const Steps& steps) : steps_(steps) {
     sort_by_key();
     version.assign(steps.what.size(), NOTHING_NEW);
+    reserve();
     first.push_back(0);
     order.resize(steps.keys());
     faults_.resize(steps.keys());
     for (Outcome outcome : steps.outcome) took_effect.push_back(outcome == Outcome::committed);
     for (int32_t key = 0; key < steps.keys(); key++) resolve(key);
-    by_key_ = {};
-    slots_ = {};
+    by_key_ = std::vector<uint32_t>();  // `= {}` would keep the memory
+    transaction_ = std::vector<int32_t>();
+    slots_ = std::vector<int32_t>();
     overwriter_.assign(writer.size(), -1);
     first_overwriter_.assign(steps.keys(), -1);
     read_.assign(steps.keys(), -1);
     wrote_.assign(steps.keys(), -1);
     for (int32_t t = 0; t < steps.size(); t++)
       if (steps.outcome[t] == Outcome::committed) check(t);
-    read_ = wrote_ = {};
+    read_ = std::vector<int64_t>();
+    wrote_ = std::vector<int64_t>();
   }
 
   // The first transaction that had read a version, INITIAL included, before it wrote the next one.
@@ -84,6 +87,23 @@ class Versions {
   }
   bool is_removal(int32_t which) const { return steps_.value[wrote_it_[which]] == NIL; }
   uint32_t step_of(int32_t which) const { return wrote_it_[which]; }
+
+  // Call `visit` with each step of a transaction that read a known version of another one, or
+  // INITIAL; with none if it took no effect.
+  template <typename Visit>
+  void each_read(int32_t t, Visit visit) const {
+    if (!took_effect[t]) return;
+    for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
+      if (!writes(step) && version[step] != NOTHING_NEW) visit(step);
+  }
+
+  // The same for the steps that wrote or appended.
+  template <typename Visit>
+  void each_write(int32_t t, Visit visit) const {
+    if (!took_effect[t]) return;
+    for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
+      if (writes(step)) visit(step);
+  }
 
   // Call `visit` with each step of a transaction that may have read any of several versions.
   template <typename Visit>
@@ -155,6 +175,16 @@ class Versions {
   void note(Anomaly anomaly, std::vector<int32_t> transactions) {
     auto& known = anomalies[static_cast<size_t>(anomaly)];
     if (known.empty()) known = std::move(transactions);
+  }
+
+  // Columns that grow are copied to new pages again and again. Pages that are not used cost
+  // nothing.
+  void reserve() {
+    size_t most = steps_.what.size();
+    for (auto* column : {&writer, &place}) column->reserve(most);
+    wrote_it_.reserve(most);
+    last.reserve(most);
+    took_effect.reserve(steps_.size());
   }
 
   void sort_by_key() {

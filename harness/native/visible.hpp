@@ -7,17 +7,19 @@
 // precedes it. It holds if the orders that follow have no cycle. Who reads a list sees all appends
 // in it.
 //
-// AWDIT (Moldrup & Pavlogiannis 2025) adds all orders that follow as edges. Here a topological
-// order is made first, near an execution that explains most reads. Only a version that stands
-// between the one that was read and its reader may contradict it: mostly there are none. What
-// contradicts it becomes an edge, until nothing does.
-// Where many versions stand there, the writers that are visible are gone through instead.
+// `Earlier` finds these orders for registers, and `Preceding` for the causal level. For the other
+// levels of lists they would be as many as the elements that were read. So a topological order is
+// made first, near an execution that explains most reads. Only a version that stands between the
+// one that was read and its reader may contradict it: mostly there are none. What contradicts it
+// becomes an edge, until nothing does. Where many versions stand there, the writers that are
+// visible are gone through instead.
 #pragma once
 #include <unordered_map>
 
 #include "cycles.hpp"
 #include "dependencies.hpp"
 #include "earlier.hpp"
+#include "preceding.hpp"
 
 namespace harness::transactions {
 
@@ -30,16 +32,20 @@ class Visible {
         versions_(versions),
         edges_(Dependencies(steps, versions, WW | WR | SESSION).edges),
         nodes_(steps.size()) {
-    add_lists();
+    if (std::ranges::count(steps.appended, 1)) add_lists();
   }
 
   // Return the transactions that contradict a level; none if it holds.
   std::vector<int32_t> contradiction(Level level) {
     size_t known = edges_.size();
     implied_.clear();
+    against_.clear();
     respected_ = level == Level::monotonic_atomic_view ? ALL & ~SESSION : ALL;
     bool is_local = level != Level::causal && nodes_ == steps_.size();  // no lists
-    std::vector<int32_t> found = is_local ? of_registers(level) : saturate(level);
+    if (!is_local && !sessions_) sessions_.emplace(steps_, versions_);
+    std::vector<int32_t> found = is_local                 ? of_registers(level)
+                                 : level == Level::causal ? causal()
+                                                          : saturate(level);
     edges_.resize(known);
     return found;
   }
@@ -66,19 +72,15 @@ class Visible {
   std::vector<uint32_t> at_;      // by version: where it stands there
   std::vector<uint32_t> end_;     // by key
   std::vector<int32_t> against_;  // the reader and the writer of a direct contradiction
-  // By transaction: its session. One of unknown outcome precedes no other of its session, so it is
-  // a session of its own.
-  std::vector<int32_t> session_;
-  int32_t sessions_ = 0;
+  std::optional<CausalSessions> sessions_;
   std::unordered_map<int32_t, std::vector<int32_t>> by_session_;  // by key, see `by_session`
 
   uint8_t causes() const { return CAUSES & respected_; }
 
   // A transaction that many others precede came late: in an order by the longest way to each,
   // little contradicts the reads.
-  void rank() {
+  void rank(const Digraph& graph) {
     rank_.assign(nodes_, 0);
-    Digraph graph(nodes_, edges_);
     for (int32_t node : graph.sorted(ALL))
       graph.each(node, [&](int32_t to, uint8_t) {
         rank_[to] = std::max(rank_[to], rank_[node] + (to < steps_.size()));
@@ -97,25 +99,15 @@ class Visible {
           edges_.push_back({versions_.writer[each], points[key].back(), SEEN});
       }
     for (int32_t t = 0; t < steps_.size(); t++)
-      each_read(t, [&](uint32_t step) {
+      versions_.each_read(t, [&](uint32_t step) {
         int32_t version = versions_.version[step], key = steps_.key[step];
         if (steps_.appended[key] && version != INITIAL && versions_.place[version] > 0)
           edges_.push_back({points[key][versions_.place[version] - 1], t, SEEN});
       });
   }
 
-  template <typename Visit>
-  void each_read(int32_t t, Visit visit) const {
-    if (!versions_.took_effect[t]) return;
-    for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if ((steps_.what[step] == Step::read || steps_.what[step] == Step::list) &&
-          versions_.version[step] != NOTHING_NEW)
-        visit(step);
-  }
-
   std::vector<int32_t> of_registers(Level level) {
     Earlier earlier(steps_, versions_, level == Level::read_atomic);
-    against_.clear();
     earlier.each([&](int32_t from, int32_t to, int32_t reader) {
       if (to == INITIAL) return against_.assign({reader, from});
       edges_.push_back({from, to, IMPLIED});
@@ -128,42 +120,58 @@ class Visible {
     return cycle(graph);
   }
 
+  // Clocks cost as much as there are sessions. Where these are many, an order is tried first.
+  std::vector<int32_t> causal() {
+    Digraph graph(nodes_, edges_);
+    bool are_many = sessions_->count > static_cast<int32_t>(FEW);
+    std::vector<int32_t> order = are_many ? guess(graph) : graph.sorted(respected_);
+    if (static_cast<int32_t>(order.size()) < nodes_) return cycle(graph);
+    if (are_many && !has_doubts()) return {};
+    Preceding(steps_, versions_, *sessions_, graph, CAUSES)
+        .each(order, [&](int32_t t, uint32_t step, int32_t version) { note(t, step, version); });
+    if (!against_.empty()) return with_path(graph, against_[1], against_[0]);
+    if (implied_.empty()) return {};
+    graph = Digraph(nodes_, edges_);
+    if (static_cast<int32_t>(graph.sorted(respected_).size()) == nodes_) return {};
+    return cycle(graph);
+  }
+
   std::vector<int32_t> saturate(Level level) {
-    if (rank_.empty()) rank();
-    if (session_.empty()) number_sessions();
     while (true) {
       Digraph graph(nodes_, edges_);
-      std::vector<int32_t> order = graph.sorted(respected_, rank_);
-      if (static_cast<int32_t>(order.size()) < nodes_) return cycle(graph);
-      place_.resize(nodes_);
-      for (int32_t i = 0; i < nodes_; i++) place_[order[i]] = i;
-      sort_writes(order);
+      if (static_cast<int32_t>(guess(graph).size()) < nodes_) return cycle(graph);
       size_t known = edges_.size();
-      against_.clear();
-      if (level == Level::causal)
-        preceding(graph, order);
-      else
-        read_or_written(level);
+      read_or_written(level);
       if (!against_.empty()) return with_path(graph, against_[1], against_[0]);
       if (edges_.size() == known) return {};
     }
   }
 
+  // Return a topological order by rank, and place nodes and versions as they stand in it. With a
+  // cycle it is shorter than the graph, and nothing is placed.
+  std::vector<int32_t> guess(const Digraph& graph) {
+    if (rank_.empty()) rank(graph);
+    std::vector<int32_t> order = graph.sorted(respected_, rank_);
+    if (static_cast<int32_t>(order.size()) < nodes_) return order;
+    place_.resize(nodes_);
+    for (int32_t i = 0; i < nodes_; i++) place_[order[i]] = i;
+    sort_writes(order);
+    return order;
+  }
+
   // Sort the last versions of each key that a transaction wrote as those stand in the order.
   void sort_writes(const std::vector<int32_t>& order) {
-    std::vector<uint32_t> next(versions_.first.begin(), versions_.first.end() - 1);
+    end_.assign(versions_.first.begin(), versions_.first.end() - 1);
     sorted_.resize(versions_.writer.size());
     at_.resize(versions_.writer.size());
     for (int32_t t : order) {
-      if (t >= steps_.size() || !versions_.took_effect[t]) continue;
-      for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
+      if (t >= steps_.size()) continue;
+      versions_.each_write(t, [&](uint32_t step) {
         int32_t version = versions_.version[step];
-        if (steps_.what[step] != Step::write && steps_.what[step] != Step::append) continue;
-        at_[version] = next[steps_.key[step]];
-        if (versions_.last[version]) sorted_[next[steps_.key[step]]++] = version;
-      }
+        at_[version] = end_[steps_.key[step]];
+        if (versions_.last[version]) sorted_[end_[steps_.key[step]]++] = version;
+      });
     }
-    end_ = std::move(next);
   }
 
   // Call `visit` with each version between the one that a step read and its reader.
@@ -191,14 +199,7 @@ class Visible {
     if (is_later && place_[versions_.writer[version]] < place_[t]) note(t, step, version);
   }
 
-  void number_sessions() {
-    session_ = steps_.session;
-    for (int32_t session : session_) sessions_ = std::max(sessions_, session + 1);
-    for (int32_t t = 0; t < steps_.size(); t++)
-      if (!steps_.has_ended(t) && versions_.took_effect[t]) session_[t] = sessions_++;
-  }
-
-  int32_t session_of(int32_t version) const { return session_[versions_.writer[version]]; }
+  int32_t session_of(int32_t version) const { return sessions_->of[versions_.writer[version]]; }
 
   // Return the last versions of a key that transactions wrote, session by session.
   std::span<const int32_t> by_session(int32_t key) {
@@ -276,7 +277,7 @@ class Visible {
     for (int32_t t = 0; t < steps_.size(); t++) {
       bool is_short = steps_.first[t + 1] - steps_.first[t] <= FEW;
       std::optional<Sources> known;
-      each_read(t, [&](uint32_t step) {
+      versions_.each_read(t, [&](uint32_t step) {
         if (!has_between(t, step, 0)) return;
         uint32_t until = atomic ? steps_.first[t + 1] : steps_.begin_of(step);
         if (!is_short || has_between(t, step, FEW)) {
@@ -289,7 +290,7 @@ class Visible {
         }
         each_between(t, step, [&](int32_t version) {
           int32_t writer = versions_.writer[version];
-          bool is_own = atomic && writer < t && session_[writer] == steps_.session[t];
+          bool is_own = atomic && writer < t && sessions_->of[writer] == steps_.session[t];
           if (is_own || has_read_from(t, writer, until)) note(t, step, version);
         });
       });
@@ -300,7 +301,7 @@ class Visible {
   using Sources = std::map<int32_t, uint32_t>;
   Sources sources(int32_t t) const {
     Sources found;
-    each_read(t, [&](uint32_t step) {
+    versions_.each_read(t, [&](uint32_t step) {
       int32_t version = versions_.version[step], key = steps_.key[step];
       if (version == INITIAL) return;
       found.try_emplace(versions_.writer[version], step);
@@ -344,74 +345,13 @@ class Visible {
     return false;
   }
 
-  // Clocks say how many transactions of each session precede one. `order`: of causality.
-  void preceding(const Digraph& graph, const std::vector<int32_t>& order) {
-    if (!has_doubts()) return;
-    std::vector<int32_t> number(steps_.size()), counts(sessions_);
-    for (int32_t t = 0; t < steps_.size(); t++)
-      if (versions_.took_effect[t]) number[t] = ++counts[session_[t]];
-    Clocks clocks(nodes_, sessions_);
-    for (int32_t node : order) {
-      std::vector<int32_t>& clock = clocks.of(node);
-      if (node < steps_.size()) {
-        auto sees = [&](int32_t writer) { return number[writer] <= clock[session_[writer]]; };
-        each_read(node, [&](uint32_t step) {
-          if (has_between(node, step, size_t{FEW} * sessions_)) {
-            for (auto left = by_session(steps_.key[step]); !left.empty();)
-              left = note_last(node, step, left, session_of(left.front()), sees);
-            return;
-          }
-          each_between(node, step, [&](int32_t version) {
-            if (sees(versions_.writer[version])) note(node, step, version);
-          });
-        });
-        if (versions_.took_effect[node]) clock[session_[node]] = number[node];
-      }
-      graph.each(node, [&](int32_t to, uint8_t kinds) {
-        if (kinds & CAUSES) clocks.join(to, clock);
-      });
-      clocks.release(node);
-    }
-  }
-
   // Return whether a version stands between one that was read and its reader.
   bool has_doubts() const {
     bool found = false;
     for (int32_t t = 0; t < steps_.size() && !found; t++)
-      each_read(t, [&](uint32_t step) { found |= has_between(t, step, 0); });
+      versions_.each_read(t, [&](uint32_t step) { found |= has_between(t, step, 0); });
     return found;
   }
-
-  // The clocks of nodes that others still wait for.
-  class Clocks {
-   public:
-    Clocks(int32_t nodes, int32_t sessions) : clocks_(nodes), sessions_(sessions) {}
-
-    std::vector<int32_t>& of(int32_t node) {
-      std::vector<int32_t>& clock = clocks_[node];
-      if (clock.empty()) make(clock);
-      return clock;
-    }
-
-    void join(int32_t node, const std::vector<int32_t>& other) {
-      std::vector<int32_t>& clock = of(node);
-      for (int32_t i = 0; i < sessions_; i++) clock[i] = std::max(clock[i], other[i]);
-    }
-
-    void release(int32_t node) { free_.push_back(std::move(clocks_[node])); }
-
-   private:
-    std::vector<std::vector<int32_t>> clocks_, free_;
-    int32_t sessions_;
-
-    void make(std::vector<int32_t>& clock) {
-      if (!free_.empty()) {
-        clock = std::move(free_.back());
-        free_.pop_back();
-      }
-      clock.assign(sessions_, 0);
-    }
-  };
 };
 
 }  // namespace harness::transactions

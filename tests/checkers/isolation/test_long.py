@@ -82,6 +82,36 @@ def test_both_checkers_agree_about_reads_that_are_far_behind() -> None:
     assert len(verdicts) == 2 * len(WEAK)
 
 
+def gossiping(rng: random.Random, sessions: int) -> History:
+    """Each session reads the latest of the writes that it has heard of, and hears of all that
+    another one has; now and then it reads an older one."""
+    heard: list[set[int]] = [set() for _ in range(sessions)]
+    wrote: list[str] = []  # the key of each value
+    done: list[Done] = []
+    for _ in range(rng.choice((30, 120))):
+        session = rng.randrange(sessions)
+        if rng.random() < 0.4:
+            heard[session] |= rng.choice(heard)
+        read, written = rng.sample("xyz", 2)
+        known = [None, *sorted(value for value in heard[session] if wrote[value] == read)]
+        seen = rng.choice(known[-3:]) if rng.random() < 0.05 else known[-1]
+        done.append((session, [[R, read, seen], [W, written, len(wrote)]]))
+        heard[session].add(len(wrote))
+        wrote.append(written)
+    return history(in_turn(*done))
+
+
+@pytest.mark.parametrize("sessions", [2, 5, 20])  # versions are searched, scanned, guessed first
+def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
+    verdicts: Counter[bool] = Counter()
+    for seed in range(40):
+        pairs = gossiping(random.Random(seed), sessions).pairs()
+        holds = _core.Transactions(pairs, False, True, None, freeze).contradiction("causal") == []
+        assert holds is (Judge(observe(pairs), False)._contradiction("causal") is None), seed
+        verdicts[holds] += 1
+    assert len(verdicts) == 2
+
+
 def ring(count: int, steps: Callable[[int, int], list[Any]]) -> Events:
     return at_once(*((i, steps(i, (i + 1) % count)) for i in range(count)))
 
