@@ -38,7 +38,8 @@ class EndedByInvariant:
 
     def __init__(self, run: RunContext) -> None:
         self.broken = False
-        self._env, self._target = run.env, run.target
+        self._env = run.env
+        self._begins = run.target.broken_invariant if isinstance(run.target, HasInvariants) else ""
         self._task: asyncio.Task[object] | None = None
         self._cancelled_before = 0
         self._heard_before: Callable[[str, str], None] | None = None
@@ -51,7 +52,7 @@ class EndedByInvariant:
         return self
 
     def _hear(self, process: str, text: str) -> None:
-        begins = isinstance(self._target, HasInvariants) and self._target.broken_invariant
+        begins = self._begins
         if begins and text.startswith(begins) and not self.broken and self._task is not None:
             self.broken = True
             self._task.cancel()

@@ -77,7 +77,7 @@ class Primaries:
 
     async def _ask_roles(self, now: int) -> None:
         # In a simulation more requests would make another run of the same seed.
-        if isinstance(self._target, TellsRoles) and not self._env.simulated:
+        if not self._env.simulated and isinstance(self._target, TellsRoles):
             for each in await self._target.roles():
                 if each != self._said.get(each.node):
                     self._said[each.node] = each

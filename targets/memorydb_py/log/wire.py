@@ -87,7 +87,8 @@ class Connection(asyncio.Protocol):
         self._transport.set_write_buffer_limits(high=4 << 20)
         self.open = True
         loop = asyncio.get_running_loop()
-        self.heard = loop.time()
+        self._time = loop.time  # to ask for the loop takes a system call
+        self.heard = self._time()
         if self._accepts:
             self.send(Challenge(self._nonce))
         loop.call_later(UNPROVEN_S, self._end_unproven)
@@ -116,7 +117,7 @@ class Connection(asyncio.Protocol):
         self._opened(self)
 
     def data_received(self, data: bytes) -> None:
-        self.heard = asyncio.get_running_loop().time()
+        self.heard = self._time()
         buffer = self._buffer
         position = 0
         try:

@@ -9,7 +9,11 @@ back.
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Collection, Sequence
+from itertools import pairwise
+from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,6 +26,19 @@ from targets.memorydb_py.slots.ownership import NEVER, Range, runs
 
 HANDED_OVER_S = 2.0  # most that clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
+
+
+class _Span(NamedTuple):
+    """Slots of which the same is known. `last_owner`: the shard that owns them, or did last.
+    `unowned_since`: by the loop's clock; None if they have an owner."""
+
+    first: int
+    last: int
+    last_owner: str | None
+    unowned_since: float | None
+
+    def is_given_up(self, now: float) -> bool:
+        return self.unowned_since is not None and self.unowned_since < now - HANDED_OVER_S
 
 
 class Cluster:
@@ -38,10 +55,8 @@ class Cluster:
         self._shard_of = dict.fromkeys(context.nodes, context.shard)
         self._connected: Collection[str] | None = None  # to the log; None: nothing was told
         self.unowned = True
-        self._unowned_since = dict.fromkeys(range(SLOTS), asyncio.get_running_loop().time())
+        self._spans = [_Span(0, SLOTS - 1, None, asyncio.get_running_loop().time())]  # in order
         self._owners: list[str | None] = [None] * SLOTS  # shards, by slot
-        self._last_owners = self._owners
-        self._ranges: Sequence[tuple[int, int, str]] = ()  # of `_last_owners`
         self._moves = [NEVER] * SLOTS  # how often each slot has moved
 
     def hear(self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None) -> None:
@@ -77,7 +92,7 @@ class Cluster:
     def _drop_empty(self) -> None:
         """Forget shards that have neither nodes nor slots any more."""
         for shard in [s for s in self.shards if s not in self._shard_of.values()]:
-            if shard not in self._owners and shard not in self._last_owners:
+            if all(span.last_owner != shard for span in self._spans):
                 del self.shards[shard]
 
     def _find_owners(self) -> None:
@@ -89,24 +104,28 @@ class Cluster:
             for node in self.shards.values()
             for first, last, moves in node.slots
         ]
+        edges = {SLOTS}
         for moves, shard, first, last in sorted(claims):
             self._owners[first : last + 1] = [shard] * (last + 1 - first)
             self._moves[first : last + 1] = [moves] * (last + 1 - first)
-        self.unowned = None in self._owners
-        if self.unowned:
-            since, now = self._unowned_since, asyncio.get_running_loop().time()
-            unowned = [slot for slot, owner in enumerate(self._owners) if owner is None]
-            self._unowned_since = {slot: since.get(slot, now) for slot in unowned}
-            both = zip(self._owners, self._last_owners, strict=True)
-            self._last_owners = [owner or last for owner, last in both]
-        else:
-            self._unowned_since, self._last_owners = {}, self._owners
-        self._ranges = _owned(self._last_owners)
+            edges |= {first, last + 1}
+        before, now = self._spans, asyncio.get_running_loop().time()
+        self._spans = []
+        for first, end in pairwise(sorted(edges | {span.first for span in before})):
+            was = before[bisect_right(before, first, key=attrgetter("first")) - 1]
+            owner = self._owners[first]
+            since = None if owner else now if was.unowned_since is None else was.unowned_since
+            span = _Span(first, end - 1, owner or was.last_owner, since)
+            if self._spans and self._spans[-1][2:] == span[2:]:
+                span = span._replace(first=self._spans.pop().first)
+            self._spans.append(span)
+        self.unowned = any(span.unowned_since is not None for span in self._spans)
 
     def given_up(self) -> list[int]:
         """Return the slots that have been without an owner for longer than a hand-over takes."""
-        before = asyncio.get_running_loop().time() - HANDED_OVER_S
-        return [slot for slot, since in self._unowned_since.items() if since < before]
+        now = asyncio.get_running_loop().time()
+        spans = [span for span in self._spans if span.is_given_up(now)]
+        return [slot for span in spans for slot in range(span.first, span.last + 1)]
 
     def nodes_of(self, shard: str) -> list[str]:
         """Return the names of a shard's nodes."""
@@ -119,13 +138,9 @@ class Cluster:
     def ranges(self) -> Sequence[tuple[int, int, str]]:
         """Return (first, last, shard) of all slots that a shard owns. While slots are handed over,
         it is the last owner, where clients wait: most can't bear to find none."""
-        given_up = self.given_up()
-        if not given_up:
-            return self._ranges
-        owners = [*self._last_owners]
-        for slot in given_up:
-            owners[slot] = None
-        return _owned(owners)
+        now, spans = asyncio.get_running_loop().time(), self._spans
+        owners = runs(None if span.is_given_up(now) else span.last_owner for span in spans)
+        return [(spans[a].first, spans[b].last, shard) for a, b, shard in owners if shard]
 
     def have_moved(self, slots: Sequence[Range]) -> bool:
         """Return whether all of some slots have owners since later moves than these tell."""
@@ -142,11 +157,6 @@ class Cluster:
             return NOT_SERVED
         host, port = self.addresses.get(owner.leader or "", (owner.host, owner.port))
         return Error(f"MOVED {slot} {host}:{port}")
-
-
-def _owned(owners: Sequence[str | None]) -> Sequence[tuple[int, int, str]]:
-    """Return (first, last, shard) of the slots that have an owner."""
-    return [(first, last, shard) for first, last, shard in runs(owners) if shard is not None]
 
 
 def _with_primary_of(node: NodeInfo, before: NodeInfo) -> NodeInfo:
