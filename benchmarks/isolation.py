@@ -16,6 +16,7 @@ it for the three levels that it knows. The time of its check is the one that it 
 from __future__ import annotations
 
 import argparse
+import itertools
 import multiprocessing
 import random
 import re
@@ -165,25 +166,29 @@ def measure_awdit(program: str, path: Path, level: str) -> Cost:
 
 
 def compare(lines: Mapping[str, Sequence[str]], most: int, rounds: int) -> None:
-    """Print the medians of some measurements, which take turns. `lines`: by name, what is written
-    and further arguments of a process that measures."""
-    smaller: dict[str, float] = {}
+    """Print the medians of some measurements, which take turns: those of other sizes too, as the
+    speed of a machine changes. `lines`: by name, what is written and further arguments of a process
+    that measures."""
+    sizes = [size for size in SIZES if size <= most]
+    costs: dict[tuple[int, str], list[list[float]]] = {
+        (n, name): [] for n in sizes for name in lines
+    }
     with tempfile.TemporaryDirectory() as folder:
-        for count in (size for size in SIZES if size <= most):
-            for writes in dict.fromkeys(its[0] for its in lines.values()):
-                apart(write, Path(folder, writes), count, writes)
-            costs: dict[str, list[list[float]]] = {name: [] for name in lines}
-            for name, its in [*lines.items()] * rounds:
-                command = [sys.executable, __file__, "--one", str(Path(folder, its[0])), *its]
-                costs[name].append([*map(float, subprocess.check_output(command).split())])
-            for name, all in costs.items():
-                cost = Cost(*map(statistics.median, zip(*all, strict=True)))
-                took = cost.read + cost.check
-                growth = f" {took / smaller[name]:5.1f} times the last" if name in smaller else ""
-                smaller[name] = took
-                print(f"{name:44} {count:9,} {cost.read:7.3f} s to read {cost.check:7.3f} s to "
-                      f"check {cost.memory:5.0f} MB, {cost.memory - cost.before:5.0f} MB more"
-                      f"{growth}", flush=True)  # fmt: skip
+        for count, writes in dict.fromkeys((count, lines[name][0]) for count, name in costs):
+            apart(write, Path(folder, f"{writes}{count}"), count, writes)
+        for name, count in [*itertools.product(lines, sizes)] * rounds:
+            path = Path(folder, f"{lines[name][0]}{count}")
+            command = [sys.executable, __file__, "--one", str(path), *lines[name]]
+            costs[count, name].append([*map(float, subprocess.check_output(command).split())])
+    smaller: dict[str, float] = {}
+    for (count, name), all in costs.items():
+        cost = Cost(*map(statistics.median, zip(*all, strict=True)))
+        took = cost.read + cost.check
+        growth = f" {took / smaller[name]:5.1f} times the last" if name in smaller else ""
+        smaller[name] = took
+        times = f"{cost.read:7.3f} s to read {cost.check:7.3f} s to check"
+        used = f"{cost.memory:5.0f} MB, {cost.memory - cost.before:5.0f} MB more"
+        print(f"{name:44} {count:9,} {times} {used}{growth}")
 
 
 def main() -> None:
