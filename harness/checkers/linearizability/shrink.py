@@ -91,6 +91,8 @@ def shrunk(
     if outcome.counted:
         return Core([entries[i] for i in sorted(outcome.core)], None, minimal=False)
     shrinker = _Shrinker([], model, work)
+    if _steps_in_python(entries, model):
+        shrinker.weight = STEP_COST
     if offers(model, Touching) and outcome.stuck >= 0 and shrinker.slice(entries, outcome.stuck):
         return shrinker.shrunk()
     short = len(entries) <= WINDOWS[-1]
@@ -101,6 +103,13 @@ def shrunk(
     if not (short and of_reads and shrinker.open_all()) and not (short and shrinker.forget_all()):
         shrinker.start(entries, outcome)
     return shrinker.shrunk()
+
+
+def _steps_in_python(entries: Sequence[Entry], model: Model) -> bool:
+    """Return whether a model names versions, but not those of all operations, as one of sets."""
+    if not offers(model, Versioned) or offers(model, Texts):
+        return False
+    return any(cast(Versioned, model).versions(e.f, e.value, e.known) is None for e in entries)
 
 
 class _Shrinker:
@@ -117,6 +126,7 @@ class _Shrinker:
         self.needed = _needed_for(model)
         step_cost = 1 if self.versioned else STEP_COST
         self.work_left = work // (getattr(model, "cost", 1) * step_cost)
+        self.weight = 1  # of a configuration, in that work
         self.quickly = False  # whether a re-check may take only about what refuted the core
         self.undecided = False  # whether a re-check reached its limit
         self.core_cost = CONFIGURATIONS_MAX  # configurations it took to refute the core
@@ -136,9 +146,10 @@ class _Shrinker:
             if self.spent:
                 return False
             most = 2 * self.core_cost + 100 if self.quickly else CONFIGURATIONS_MAX
-            budget = Budget(min(most, CONFIGURATIONS_MAX, self.work_left), BYTES_MAX)
+            left = max(1, self.work_left // self.weight)
+            budget = Budget(min(most, CONFIGURATIONS_MAX, left), BYTES_MAX)
             valid, configurations = self._decide(candidate, model, budget)
-            self.work_left -= len(candidate) + configurations
+            self.work_left -= len(candidate) + self.weight * configurations
             self.undecided = self.undecided or valid is None
             if valid is not False:
                 return False
