@@ -71,6 +71,7 @@ CACHING = "PFCOUNT"
 SCRIPTS_PERCENT = 3
 WATCHED_PERCENT = 3
 VIEWS_PERCENT = 60  # of the operations look at what there was, after another node began to answer
+UNDER_WAY_PERCENT = 70  # of them look at a key of a write that has no answer yet, if there is one
 FINAL_GROUPS = 4  # the newest ones, all of whose keys are looked at in the end
 # Each reads a key that it does not declare: ARGV[1]. The second one copies what it has read.
 NOTHING = "nothing"
@@ -97,8 +98,10 @@ class Commands(msgspec.Struct, frozen=True):
     answers tell it. `looks`: by worker the index of the key that it reads next; None if it does so
     now, as a look that is refused is not followed by another one. `counts`: what has happened so
     far, in earlier groups, too; what is rare is drawn more. `node`: the last one that answered.
-    `views`: commands that show all that the keys held when another node began to answer. An
-    operation draws one number, whatever is known: it is the seed of all that is chosen for it.
+    `views`: commands that show all that the keys held when another node began to answer.
+    `under_way`: by worker the keys of its write, until that ends: whatever the command, a read must
+    not show it before it is safe. An operation draws one number, whatever is known: it is the seed
+    of all that is chosen for it.
     """
 
     workload: CommandsWorkload
@@ -110,6 +113,7 @@ class Commands(msgspec.Struct, frozen=True):
     counts: Counts = NO_COUNTS
     node: str | None = None
     views: tuple[Sequence[Any], ...] = ()
+    under_way: Mapping[int, Sequence[int]] = {}
 
     def next(self, ctx: Context, /) -> Step:
         asked = self.looks.get(ctx.worker)
@@ -121,6 +125,9 @@ class Commands(msgspec.Struct, frozen=True):
             left = self.views[:at] + self.views[at + 1 :]
             op = self.workload.view(ctx, self.group, self.views[at])
             return op, replace(self, left=self.left - 1, views=left)
+        written = [key for keys in self.under_way.values() for key in keys]
+        if written and asked is None and chance(rng, UNDER_WAY_PERCENT):
+            asked = pick(rng, written)
         f, words, look = self.workload.draw(
             rng, self.group, self.known, look=asked, counts=self.counts
         )
@@ -128,13 +135,19 @@ class Commands(msgspec.Struct, frozen=True):
         if look is not None or asked is not None:
             looks[ctx.worker] = look
         op = invocation(ctx, f, [self.group, self.workload.asked(self.group, f, words)])
-        return op, replace(self, left=self.left - 1, looks=looks)
+        under_way = self.under_way
+        if f == "write":
+            under_way = {**under_way, ctx.worker: self.workload.named(self.group, words)}
+        return op, replace(self, left=self.left - 1, looks=looks, under_way=under_way)
 
     def _of(self, group: int) -> Commands:
         left, known = self.workload.operations_of(group), self.workload.nothing
-        return replace(self, group=group, left=left, known=known, looks={}, views=())
+        return replace(self, group=group, left=left, known=known, looks={}, views=(), under_way={})
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
+        if op.type != "invoke" and ctx.worker in self.under_way:
+            others = {w: keys for w, keys in self.under_way.items() if w != ctx.worker}
+            return replace(self, under_way=others).update(ctx, op)
         if op.type != "ok" or op.f not in KINDS or op.value[0] != self.group:
             return self
         known = self.workload.followed(self.known, op)
@@ -248,6 +261,10 @@ class CommandsWorkload:
             for name in self._names(group)
             for words in self._drawer.views(known, name, time_ms)
         ]
+
+    def named(self, group: int, words: Sequence[Any]) -> list[int]:
+        """Return the indices of the keys that a command names."""
+        return [at for at, name in enumerate(self._names(group)) if name in words]
 
     def view(self, ctx: Context, group: int, words: Sequence[Any]) -> Op:
         """Return the invocation of one of `views`."""

@@ -36,6 +36,7 @@ READS_PERCENT = 38
 NEVER_WRITTEN = 0
 QUIET_KEYS = 4  # beside each busy one
 QUIET_PERCENT = 10  # of the operations of most workers are on them
+FRESH_PERCENT = 70  # of the operations of those who only read are on the one written last
 FIRST_QUIET = 10**9  # the number of the first quiet key
 _CAS = """
 local seen = redis.call('GET', KEYS[1])
@@ -50,30 +51,45 @@ class RegisterOps(msgspec.Struct, frozen=True):
     Written values are unique. A compare-and-set expects the value observed last, so that about
     half of them succeed; before the first observation, one that is never written. While a primary
     is cut off, the busy key soon has a write that is not committed, for which reads wait; quiet
-    ones have none, so a primary that serves for too long can be seen.
+    ones have none, so a primary that serves for too long can be seen. That may last for
+    milliseconds only. So when another node has begun to answer, the next write is to a quiet key,
+    and those who only read mostly read the one that was written last. `node`: the one that
+    answered a writer last; `is_due`: whether a quiet key is to be written; `fresh`: the last one
+    that was.
     """
 
     key: int
     reads_percent: int
     count: int = 0
     seen: int = NEVER_WRITTEN
+    node: str | None = None
+    is_due: bool = False
+    fresh: int | None = None
 
     def next(self, ctx: Context, /) -> Step:
         draw, reader = ctx.rng.randrange, only_reads(ctx.worker)
-        quiet = draw(100) < QUIET_PERCENT or reader
-        key = FIRST_QUIET + self.key * QUIET_KEYS + draw(QUIET_KEYS) if quiet else self.key
-        if draw(100) < self.reads_percent or reader:
+        # Every turn draws the same, whatever was answered.
+        share, which, reads, drawn = draw(100), draw(QUIET_KEYS), draw(100), draw(5)
+        quiet = share < QUIET_PERCENT or reader or self.is_due
+        key = FIRST_QUIET + self.key * QUIET_KEYS + which if quiet else self.key
+        if reader and self.fresh is not None and share < FRESH_PERCENT:
+            key = self.fresh
+        if reader or (reads < self.reads_percent and not self.is_due):
             return invocation(ctx, "read", [key, None]), self
-        drawn, value = draw(5), self.count + 1
-        after = replace(self, count=value)
+        value = self.count + 1
+        after = replace(self, count=value, is_due=False)
         if drawn < 2 or quiet:
             return invocation(ctx, "write", [key, value]), after
         f = "cas" if drawn < 4 else "cas-watch"
         return invocation(ctx, f, [self.key, [self.seen, value]]), after
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        if op.type != "ok" or op.value[0] != self.key:
+        if op.type != "ok":
             return self
+        if op.node != self.node and not only_reads(ctx.worker):
+            return replace(self, node=op.node, is_due=self.node is not None).update(ctx, op)
+        if op.value[0] != self.key:
+            return replace(self, fresh=op.value[0]) if op.f == "write" else self
         value = op.value[1]
         if isinstance(value, list):
             value = value[1] if value[0] == value[2] else value[2]
