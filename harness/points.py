@@ -3,32 +3,38 @@
 A line `sometimes("a write was refused after the lease ended")` marks one. It costs a look at a
 global while nobody listens, and changes nothing in what a run does. A hunt listens, and keeps
 the points of each run: one that no run has reached is code about which the hunt proves nothing.
+In a simulation the fault `ambush` strikes at them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-_reached: set[str] | None = None  # by those who listen now; None: nobody does
+_listeners: tuple[Callable[[str], None], ...] = ()
 
 
 def sometimes(what: str) -> None:
     """Say that a point was reached. `what`: a constant text that tells what happened."""
-    if _reached is not None:
-        _reached.add(what)
+    for tell in _listeners:
+        tell(what)
+
+
+@contextmanager
+def telling(tell: Callable[[str], None]) -> Iterator[None]:
+    """Call `tell` with each point that this process reaches meanwhile."""
+    global _listeners
+    before = _listeners
+    _listeners = (*before, tell)
+    try:
+        yield
+    finally:
+        _listeners = before
 
 
 @contextmanager
 def listening() -> Iterator[set[str]]:
-    """Yield the points that this process reaches meanwhile, which grow as it does. Who listened
-    before hears of them at the end."""
-    global _reached
-    before, mine = _reached, set[str]()
-    _reached = mine
-    try:
-        yield mine
-    finally:
-        _reached = before
-        if before is not None:
-            before |= mine
+    """Yield the points that this process reaches meanwhile, which grow as it does."""
+    reached: set[str] = set()
+    with telling(reached.add):
+        yield reached

@@ -271,6 +271,13 @@ class Evicts(Target, Protocol):
         ...
 
 
+@runtime_checkable
+class MarksPoints(Target, Protocol):
+    """A target whose processes say when they do something rare, see `harness.points`."""
+
+    marks_points: bool
+
+
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
     """Faults under which the bugs of a target are hunted. `nemesis`: as --nemesis. `nodes`,
     `options`: of the target, beside those of all runs. `broken`: the claims that the target breaks
@@ -294,15 +301,17 @@ class Weakness(msgspec.Struct, frozen=True, kw_only=True):
 class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     """How bugs of a target are hunted.
 
-    `harness selftest` uses `workloads` and `trials` in turn; their numbers have no common factor,
-    so that all meet. `options`: of the target; those with which it recovers soon let a run have
-    more faults. `domains`: by option, other values with which a run may go where it has not been.
-    `settings`: the same for fields of a specification, in place of the usual values.
-    `lacks`: the workloads for which it lacks commands. `weaknesses`: what it does not promise, by
-    faults."""
+    `workloads`: those that come first. `trials`: the faults that are drawn most often; each
+    workload begins with the first one. `interval_s`: between the steps of a cycle of faults;
+    long enough for another node to take over. `options`: of the target; those with which it
+    recovers soon let a run have more faults. `domains`: by option, other values with which a run
+    may go where it has not been. `settings`: the same for fields of a specification, in place of
+    the usual values. `lacks`: the workloads for which it lacks commands. `weaknesses`: what it
+    does not promise, by faults."""
 
     workloads: Sequence[str] = ()
     trials: Sequence[Trial] = ()
+    interval_s: float = 1.0
     options: Mapping[str, str] = {}
     domains: Mapping[str, Sequence[str]] = {}
     settings: Mapping[str, Sequence[Any]] = {}

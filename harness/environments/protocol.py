@@ -311,6 +311,15 @@ class CanSlowDisks(Environment, Protocol):
 
 
 @runtime_checkable
+class CanWatchPoints(Environment, Protocol):
+    async def next_point(self, is_chosen: Callable[[int], bool]) -> tuple[str, str]:
+        """Return the process that next reaches a point (`harness.points`), and the point, before
+        any time has passed. `is_chosen`: whether one counts, by how often the run has reached it
+        before."""
+        ...
+
+
+@runtime_checkable
 class CanPause(Environment, Protocol):
     async def pause(self, process: str) -> None:
         """SIGSTOP a process."""

@@ -262,6 +262,14 @@ class _SlowDisks(msgspec.Struct):
         return Told(f"every sync of a disk took {lasting(self.fsync_ms)}")
 
 
+class _Ambush(msgspec.Struct):
+    way: str
+
+    def told(self) -> Told:
+        links = {"in": "the links to", "out": "the links from"}.get(self.way, "the links of")
+        return Told("an ambush began", f"to cut {links} a process that does something rare")
+
+
 class _Wiped(msgspec.Struct):
     process: str
 
@@ -367,7 +375,7 @@ _DID: Final[Mapping[str, type[Did]]] = {
     "clock-drift": _Drifted, "clock-jump": _Jumped, "slow-disk": _SlowDisks, "wipe": _Wiped,
     "damage": _Damaged, "damage-snapshot": _DamagedSnapshot, "upgrade": _Upgraded,
     "client-pause": _HeldBack, "debug-sleep": _Slept, "config-set": _Set, "move-slots": _Moved,
-    "move-and-kill": _MovedAndKilled, "membership": _Left,
+    "move-and-kill": _MovedAndKilled, "membership": _Left, "ambush": _Ambush,
 }  # fmt: skip
 
 
@@ -380,6 +388,12 @@ def _ended(code: int | None) -> str:
     return f"it had ended by signal {-code}" if code < 0 else f"it had ended with exit code {code}"
 
 
+def _struck(it: Mapping[str, Any] | None) -> str:
+    if it is None:
+        return "it struck nobody"
+    return f"after {lasting(it['after_ms'])} it cut off {it['node']}, where {it['point']}"
+
+
 def _ahead(ms: float) -> str:
     return f"its clock was {lasting(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
@@ -390,6 +404,7 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "delayed_bytes": lambda count: f"it delayed {size(count) if count else 'nothing'}",
     "lost_segments": lambda count: f"{counted(count, 'segment')} lost",
     "ahead_ms": _ahead,
+    "struck": _struck,
     "exit_code": _ended,
     "outlived": lambda why: f"but {why}",
     "away_ms": lambda ms: f"it was away for {lasting(ms)}",

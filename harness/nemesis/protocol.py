@@ -39,7 +39,8 @@ class Traits:
     `in_all`: whether `--nemesis all` includes it; `often`: and draws it twice as often as others.
     `stops_everything`: no process runs while it lasts. `moves_primary`: it makes another node the
     primary. `ends_processes`: processes lose what they hold in memory. `moves_slots`: while it
-    lasts, other shards get keys.
+    lasts, other shards get keys. `widens`: it makes others meet more of what is under way, so a
+    hunt often adds it to them.
     """
 
     layer: Layer
@@ -50,6 +51,7 @@ class Traits:
     moves_primary: bool = False
     ends_processes: bool = False
     moves_slots: bool = False
+    widens: bool = False
 
     @property
     def harms(self) -> list[str]:

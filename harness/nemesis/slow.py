@@ -40,7 +40,7 @@ class SlowLinks:
     can't delay the links between nodes, which the history then says."""
 
     name = "slow"
-    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), widens=True)
     takes = Delay
 
     def available(self, target: Target, env: Environment) -> str | None:

@@ -25,7 +25,7 @@ class SlowDisk:
     """The disks of all processes take long to sync."""
 
     name = "slow-disk"
-    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}))
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), widens=True)
     takes = SlowDiskArguments
 
     def available(self, target: Target, env: Environment) -> str | None:

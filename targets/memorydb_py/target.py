@@ -62,7 +62,7 @@ class MemoryDB(OperatorCommands):
     depends_on: frozenset[Disturbance] = frozenset(
         {"links", "processes", "disks", "roles", "clock-rate"}
     )
-    hands_over = True
+    hands_over = marks_points = True
     azs: Sequence[str] = AZS
     alarms: Sequence[str] = ("Traceback (most recent call last)",)
     damage: Sequence[str] = ("the checksum before", "the store is set aside")

@@ -125,6 +125,7 @@ class Terms:
             task = self._loop.create_task(self._stand(vote.term))
             self._tasks = [t for t in self._tasks if not t.done()] + [task]
             return False
+        sometimes("an AZ became the leader of the log")
         self.role = "leader"
         return True
 

@@ -143,6 +143,7 @@ class Exports:
             self._abort(move, "failed", str(e))
             return
         self._jobs.tell(job, "failover-paused")
+        sometimes("a primary began to hand over slots")
         node.routing.frozen += slots
         del self.under_way[move]
         commit = entries.Commit(move)

@@ -68,6 +68,7 @@ class Imports:
                 owns = self._receive(move, its, log, batch)
             if owns:
                 await self._work.prepare_for(max(size, len(its.copied)))
+                sometimes("a primary began to take over slots")
                 n = self._work.append(entries.Own(move))
                 slots = node.shard.moves.take(move)
                 await self._work.committed(n)

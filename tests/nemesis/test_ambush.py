@@ -1,0 +1,62 @@
+"""The fault that strikes at points of the code."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from harness import campaign
+from harness.errors import UsageError
+from harness.history.sentences import measured
+from harness.results import plan_run
+from harness.running.assembly import assemble
+from harness.spec import Spec
+
+HANDS_OVER = "a primary handed over"
+
+
+def run(folder: Path, seed: int, **ambush: Any) -> tuple[campaign.Judged, Any]:
+    """Run an ambush that begins just before a hand-over; return its end, too."""
+    plan = folder / f"plan{seed}.json"
+    plan.write_bytes(msgspec.json.encode([
+        {"at_s": 0.5, "fault": "ambush", "until_s": 1.2, "arguments": {"seed": seed, **ambush}},
+        {"at_s": 0.501, "fault": "failover", "until_s": 1.2},
+    ]))  # fmt: skip
+    spec = Spec(target="memorydb", environment="simulated", workload="counter", time_limit_s=1.5,
+                rate=100, seed=1, plan=str(plan), options={"snapshots": "0"})  # fmt: skip
+    made = plan_run(folder, spec.directory_name)
+    campaign.execute(spec, made)
+    judged = campaign.judge(made)
+    (ended,) = (e for b, e in judged.recorded.events.faults() if b.what.fault == "ambush")
+    return judged, ended.what
+
+
+@pytest.mark.parametrize(("way", "after_ms"), [("in", 0), ("out", 0), ("both", 0), ("in", 50)])
+def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_ms: int) -> None:
+    judged, ended = run(tmp_path, 1, way=way, after_ms=after_ms)
+    struck = ended.effect["struck"]
+    assert struck["point"] == HANDS_OVER
+    assert after_ms <= struck["after_ms"] < after_ms + 20
+    ends = {link.split(">").index(struck["node"]) for link in ended.effect["by_link"]}
+    assert ends == {"in": {1}, "out": {0}, "both": {0, 1}}[way]
+    assert f"it cut off {struck['node']}, where {HANDS_OVER}" in measured(ended.effect)
+    assert judged.results.valid is not False, judged.results.why
+
+
+def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
+    judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
+    assert not ended.effective
+    assert measured(ended.effect) == "it struck nobody"
+    assert judged.results.valid == "unknown"
+
+
+def test_it_is_refused_where_no_point_is_heard(tmp_path: Path) -> None:
+    for target, environment, why in (
+        ("memorydb", "local", "does not hear what processes do"),
+        ("redis-model", "simulated", "marks no points"),
+    ):
+        with pytest.raises(UsageError, match=why):
+            assemble(Spec(target=target, environment=environment, nemesis="ambush"), tmp_path)
