@@ -141,6 +141,19 @@ def test_named_faults_share_every_cycle(tmp_path: Path) -> None:
         assert partition.at_s < failover.at_s < partition.until_s == failover.until_s
 
 
+def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) -> None:
+    def plan(environment: str) -> tuple[PlannedFault, ...]:
+        spec = Spec(target="memorydb", environment=environment, nemesis="slow,kill",
+                    time_limit_s=6, interval_s=0.5)  # fmt: skip
+        return assemble(spec, tmp_path).plan.faults
+
+    slow, kill = plan("local")
+    assert kill.at_s - slow.at_s >= 0.3
+    slow, kill, *later = plan("simulated")
+    assert kill.at_s - slow.at_s < 0.2, "a fault that widens needs no long wait"
+    assert len(later) >= 4
+
+
 def test_an_application_follows_sentinels_before_the_next_cut(tmp_path: Path) -> None:
     def rests(**given) -> list[float]:
         spec = Spec(target="sentinel", time_limit_s=60, **given)

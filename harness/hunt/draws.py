@@ -5,7 +5,7 @@ that the target declares (`Hunting`). What does not fit together is not known he
 runs refuses it, and something else is drawn.
 
 First each workload meets the strongest faults that the target names. Later draws prefer what was
-drawn seldom.
+drawn seldom, and mostly add a fault that widens the windows in which others do harm.
 
 Rejected: to vary further what had reached new points (`harness.points`). That found no more bugs
 than these draws, and made each run depend on the outcomes of earlier ones.
@@ -24,35 +24,48 @@ from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
 from harness.registry import names
 from harness.running.assembly import assemble
-from harness.running.plan import incompatible
+from harness.running.plan import BRISK, incompatible
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
 from harness.targets import Trial, hunting_of
 
-CYCLE_S = 3.2  # of a quiet time and one fault, or several that overlap
-# What counts is how many faults a run has, and what clients do meanwhile: few operations at other
-# times make more of them in the same time. A client that waits for an answer of a primary that is
-# cut off does nothing else, so there are many.
-USUAL: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30, "time_limit_s": 12.0}
+# What counts is how many faults a hunt has, with how many workloads, and what clients do meanwhile.
+# So runs are short, with few operations and few old keys, which each snapshot would copy. A client
+# that waits for an answer of a primary that is cut off does nothing else, so there are many.
+USUAL: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
+OLD_KEYS = 50  # of the workload `register`
+# Cycles in a run: of a quiet time and one fault, or several that overlap. Most bugs show in the
+# first one that suits them; others need what earlier ones have left.
+CYCLES = (1.25, 1.25, 3.25)
+FIRST_CYCLES = 2.1  # of the runs with which a hunt begins
+INTERVALS_OF_ALL = 10  # that a run takes whose seed draws the faults
+REAL_S = 12.0  # that a run on real servers takes at least, as they take seconds to start
+# Two operations meet on a key within a window of milliseconds as often as the square of the
+# rate. So some runs have that, and a single cycle.
+BUSY_RATE, BUSY_PERCENT = 1000.0, 15
+# How much oftener than others some workloads are drawn: one sees the shortest windows, and one has
+# two hundred commands.
+SHARES: Mapping[str, int] = {"workload=register": 3, "workload=commands": 3}
 # Other values of the fields of a specification, for any target.
 SETTINGS: Mapping[str, Sequence[Any]] = {
     "nodes": (2, 4, 5, 6),
     "concurrency": (5, 12, 60),
     "rate": (40.0, 400.0),
-    "interval_s": (0.4, 2.4),
+    "interval_s": (0.2, 1.2),
     "timeout_s": (0.3, 1.0, 3.0),
     "clients": ("stubborn", "following"),
     "value_size": (0, 300, 10_000),
-    "keys": (0, 5000),
+    "keys": (0, 2000),
 }
-MOST_FAULTS = 3  # that are named together
-ALL_PERCENT = 12  # how often the seed draws faults and world
-TRIAL_PERCENT = 25  # how often the faults are those of one of the target's trials
-SETTING_PERCENT = 10  # how often a setting is not the usual one
+MOST_FAULTS = 2  # that are named together, and one that widens them
+WIDENED_PERCENT = 60  # how often there is that one
+ALL_PERCENT = 6  # how often the seed draws faults and world
+TRIAL_PERCENT = 60  # how often the faults are those of one of the target's trials
+SETTING_PERCENT = 7  # how often a setting is not the usual one
 TRIES = 300  # to draw what the planner takes
 NOWHERE = Path("/nonexistent")  # the folder of runs that are only planned
 
-Fields = dict[str, Any]  # of a specification
+Fields = dict[str, Any]  # of a specification, and `cycles`
 
 
 class Draws:
@@ -127,13 +140,28 @@ class Draws:
         that are given, if any are."""
         given = self._given if planned else {**self._given, "nemesis": NONE}
         options = [self._hunting.options, fields.get("options", {}), given.get("options", {})]
-        whole = {**USUAL, **fields, "seed": self._seed, **given}
+        whole = {
+            **USUAL,
+            "interval_s": self._hunting.interval_s,
+            **fields,
+            "seed": self._seed,
+            **given,
+        }
         whole["options"] = {name: text for each in options for name, text in each.items()}
-        nemesis = whole["nemesis"]
-        if whole.get("interval_s") is None and nemesis not in (ALL, NONE):
-            together = nemesis.count(",") + 1  # they begin an interval apart, and end one later
-            whole["interval_s"] = round(CYCLE_S / (together + 1), 2)
+        intervals = self._intervals(whole["nemesis"], whole.pop("cycles", FIRST_CYCLES))
+        least_s = 0 if whole["environment"] == "simulated" else REAL_S
+        whole.setdefault("time_limit_s", max(least_s, round(intervals * whole["interval_s"], 1)))
+        if whole["workload"] == "register":
+            whole.setdefault("keys", OLD_KEYS)
         return Spec(**whole)
+
+    def _intervals(self, nemesis: str, cycles: float) -> float:
+        """Return how many intervals so many cycles take: faults begin one apart, and end one
+        later."""
+        if nemesis == ALL:
+            return INTERVALS_OF_ALL
+        first = [self._faults.get(name) for name in nemesis.split(",")[:-1]]
+        return cycles * (2 + sum(1 / BRISK if f and f.traits.widens else 1 for f in first))
 
     def _fields(self) -> Fields:
         if self._strongest:
@@ -143,7 +171,8 @@ class Draws:
     def _fresh(self) -> Fields:
         fields: Fields = {"workload": self._pick("workload", self._workloads)}
         if self._hunting.trials and self._happens(TRIAL_PERCENT):
-            trial = self._rng.choice(self._hunting.trials)
+            trial = self._pick("trial", self._hunting.trials)
+            self._drawn[f"trial={trial}"] += 1
             fields |= {**_setup(trial), "nemesis": trial.nemesis}
         elif self._happens(ALL_PERCENT):
             fields["nemesis"] = ALL
@@ -152,19 +181,28 @@ class Draws:
             for _ in range(self._rng.randint(1, MOST_FAULTS)):
                 chosen = self._with_one_more(chosen, fields)
             fields["nemesis"] = ",".join(chosen)
+        if fields["nemesis"] != ALL and self._happens(WIDENED_PERCENT):
+            named = fields["nemesis"].split(",")
+            fields["nemesis"] = ",".join(self._with_one_more(named, fields, widens=True))
         for name in (*self._settings, *self._hunting.domains):
             if self._happens(SETTING_PERCENT):
                 self._set(fields, name)
+        fields["cycles"] = self._rng.choice(CYCLES)
+        if fields["nemesis"] != ALL and self._happens(BUSY_PERCENT):
+            fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
         return fields
 
-    def _with_one_more(self, chosen: list[str], fields: Fields) -> list[str]:
+    def _with_one_more(
+        self, chosen: list[str], fields: Fields, *, widens: bool = False
+    ) -> list[str]:
         """Return the faults with one that may share a cycle with them, if there is one, and set
-        what it needs."""
+        what it needs. `widens`: one that does."""
         others = [self._faults[name] for name in chosen if name in self._faults]
         fitting = [
             name
             for name in self._possible
             if name not in chosen and not any(_clash(self._faults[name], o) for o in others)
+            if not widens or self._faults[name].traits.widens
         ]
         if not fitting:
             return chosen
@@ -173,7 +211,7 @@ class Draws:
             change = self._rng.choice(self._possible[name])
             options = {**fields.get("options", {}), **change.get("options", {})}
             fields |= {**change, "options": options}
-        return [*chosen, name]
+        return [name, *chosen] if widens else [*chosen, name]
 
     def _set(self, fields: Fields, name: str) -> None:
         """Give a setting another value."""
@@ -190,7 +228,8 @@ class Draws:
 
     def _pick(self, kind: str, values: Sequence[Any]) -> Any:
         """Draw one of some values, rather one that was seldom drawn."""
-        weights = [1 / (1 + self._drawn[f"{kind}={value}"]) for value in values]
+        shares = [(SHARES.get(name, 1), name) for name in (f"{kind}={value}" for value in values)]
+        weights = [share / (1 + self._drawn[name] / share) for share, name in shares]
         return self._rng.choices(values, weights)[0]
 
     def _choices(self, spec: Spec) -> list[str]:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, get_type_hints
+from typing import Any, NamedTuple, get_type_hints
 
 import msgspec
 
@@ -38,6 +38,7 @@ LEAST_S, LATEST_S = 0.001, 1e6  # shortest fault; latest end of a fault
 LEAST_INTERVAL_MS = 10
 KINDS_MAX = 3  # most kinds in a cycle of `all`
 SHORTEST = 40  # part of the time limit that an interval of `all` takes at most
+BRISK = 4  # part of an interval, in which a fault that widens has begun to tell
 STRENGTHS = (25, 50, 100, 200, 400)
 LEASES = 4  # how many a cut lasts: another node must have time to become the primary meanwhile
 # One cycle of so many ends about when another node takes over, so that both meet.
@@ -116,7 +117,8 @@ def _draw(
         kinds = [f for f in kinds if f.name not in left_out]
     planned: list[PlannedFault] = []
     left: list[Fault] = []
-    began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S
+    is_paced = system.env.simulated and spec.interval_s is not None  # no restart takes long
+    began_ms, one_cycle = 0, spec.time_limit_s < ONE_CYCLE_S and not is_paced
     while began_ms < limit_ms:
         chosen: Sequence[Fault] = kinds
         if shuffles:
@@ -125,7 +127,8 @@ def _draw(
             interval_ms = min(interval_ms, limit_ms * 5 // (7 * (len(chosen) + 1)))
         chance = DrawContext(rng=rng, strength_percent=strength, together=chosen)
         least_ms = max(LEAST_INTERVAL_MS, interval_ms)
-        cycle, began_ms = _cycle(chosen, began_ms, (least_ms, lasts_ms), limit_ms, chance, system)
+        waits = _Waits(least_ms, lasts_ms, brisk=is_paced and not shuffles)
+        cycle, began_ms = _cycle(chosen, began_ms, waits, limit_ms, chance, system)
         planned += cycle
         began_ms += _rest_ms(spec, system, chosen)
         if one_cycle:
@@ -149,21 +152,30 @@ def _draw_interval_ms(rng: random.Random, limit_ms: int) -> int:
     return 100 * rng.randint(2, max(2, min(20, round(limit_ms / 800))))
 
 
+class _Waits(NamedTuple):
+    """`interval_ms`: a wait takes 0.6 to 1.4 times that. `lasts_ms`: how long all faults last at
+    least. `brisk`: the wait after a fault that only widens the next one is short."""
+
+    interval_ms: int
+    lasts_ms: int
+    brisk: bool
+
+
 def _cycle(
     chosen: Sequence[Fault],
     began_ms: int,
-    waits_ms: tuple[int, int],
+    waits: _Waits,
     limit_ms: int,
     chance: DrawContext,
     system: System[Any, Any],
 ) -> tuple[list[PlannedFault], int]:
-    """Return the faults of a cycle that fit into the time limit, and its end in ms. `waits_ms`: the
-    interval, of which a wait takes 0.6 to 1.4 times, and how long all faults last at least."""
-    interval_ms, lasts_ms = waits_ms
+    """Return the faults of a cycle that fit into the time limit, and its end in ms."""
+    interval_ms, lasts_ms, brisk = waits
     begun: list[tuple[int, Fault, Arguments]] = []
-    now = began_ms
+    now, wait_ms = began_ms, interval_ms
     for fault in chosen:
-        now += _about(interval_ms, chance.rng)
+        now += _about(wait_ms, chance.rng)
+        wait_ms = interval_ms // BRISK if brisk and fault.traits.widens else interval_ms
         arguments = fault.draw(chance, system)
         # A fault that begins just before the end would do nothing.
         if now + interval_ms // 2 <= limit_ms:
