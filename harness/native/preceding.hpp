@@ -5,12 +5,14 @@
 // one that was read from is earlier already. So only those count that the reader's clock has and
 // the source's lacks, and of each session the last one. AWDIT (Moldrup & Pavlogiannis 2025) takes
 // the last one of every session, and keeps all clocks; here a clock is dropped after its last
-// reader.
+// reader. Where too many wait for theirs, the oldest are dropped: their readers name more writers
+// than they need to.
 //
 // Rejected: to guess an order and add only what contradicts it. That finds fewer pairs, but needs
 // all clocks again for each better guess, and more guesses the longer a history is.
 #pragma once
 #include <deque>
+#include <utility>
 
 #include "dependencies.hpp"
 
@@ -51,10 +53,10 @@ class Preceding {
       if (node < steps_.size() && versions_.took_effect[node]) {
         versions_.each_read(node, [&](uint32_t step) {
           int32_t seen = versions_.version[step];
-          const int32_t* source = seen == INITIAL ? none_.data() : clock_of(versions_.writer[seen]);
-          each_between(steps_.key[step], source, clock,
+          const int32_t* source = seen == INITIAL ? nullptr : clocks_[versions_.writer[seen]];
+          each_between(steps_.key[step], source ? source : none_.data(), clock,
                        [&](int32_t version) { visit(node, step, version); });
-          if (seen != INITIAL) release(versions_.writer[seen]);
+          if (source) release(versions_.writer[seen]);
         });
         clock[sessions_.of[node]] = stamp_[node];
       }
@@ -63,11 +65,14 @@ class Preceding {
         if (kinds & WR) clock[sessions_.count]++;
       });
       release(node);
+      if (clocks_[node]) keep(node);
     }
   }
 
  private:
   static constexpr size_t SCANNED = 4;  // versions for each session; among more it is searched
+
+  static constexpr size_t KEPT_MAX = 1 << 23;  // numbers in clocks that wait for readers
 
   struct Write {
     int32_t session, stamp, version;
@@ -86,6 +91,7 @@ class Preceding {
   std::vector<uint32_t> end_;  // by key; they begin at `versions_.first`
   std::vector<int32_t*> clocks_, free_;
   std::deque<std::vector<int32_t>> made_;
+  std::deque<int32_t> kept_;  // the last writers whose clocks had to wait for readers
 
   // Return the transactions by their stamps.
   std::vector<int32_t> stamp() {
@@ -150,7 +156,17 @@ class Preceding {
   }
 
   void release(int32_t node) {
-    if (--clocks_[node][sessions_.count] == 0) free_.push_back(clocks_[node]);
+    if (--clocks_[node][sessions_.count] == 0) drop(node);
+  }
+
+  void drop(int32_t node) { free_.push_back(std::exchange(clocks_[node], nullptr)); }
+
+  void keep(int32_t writer) {
+    kept_.push_back(writer);
+    while (!kept_.empty() && (!clocks_[kept_.front()] || kept_.size() * none_.size() > KEPT_MAX)) {
+      if (clocks_[kept_.front()]) drop(kept_.front());
+      kept_.pop_front();
+    }
   }
 };
 

@@ -16,7 +16,7 @@ from harness.checkers.claims.application_operations import by_database
 from harness.checkers.verdict import Verdict, worst
 from harness.errors import UsageError
 from harness.history import events
-from harness.history.events import TrafficSeen
+from harness.history.application_events import TrafficSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.topology import Shard

@@ -18,7 +18,8 @@ from harness.checkers.claims.driver import (
 from harness.checkers.claims.driver_effects import ACQUIRE, RELEASE, TAKE
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import events
-from harness.history.events import DriverCall, DriverCalled, FinalBegan, TrafficSeen
+from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
+from harness.history.events import FinalBegan
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.workloads.base import WorkloadOptions

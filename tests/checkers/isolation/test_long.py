@@ -112,6 +112,23 @@ def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
     assert len(verdicts) == 2
 
 
+@pytest.mark.parametrize(("seen", "holds"), [(2, True), (1, False)])
+def test_a_read_is_judged_whose_source_lies_back_thousands_of_sessions(
+    seen: int, holds: bool
+) -> None:
+    """Clocks are not kept for all of these. The read of w leaves a doubt about any order."""
+    many = range(4000)
+    done = [(-1, [[W, "x", 1]]), (-1, [[W, "x", 2], [W, "y", 1]]), (-2, [[R, "y", 1], [W, "z", 1]])]
+    done += [(i, [[W, i, 1]]) for i in many]
+    done += [
+        (-2, [[R, "w", None]]),
+        (-3, [[R, "z", 1], *([R, i, 1] for i in many), [R, "x", seen]]),
+    ]
+    pairs = history(in_turn((-4, [[W, "w", 1]]), *done)).pairs()
+    found = _core.Transactions(pairs, False, True, None, freeze).contradiction("causal")
+    assert (found == []) is holds
+
+
 def ring(count: int, steps: Callable[[int, int], list[Any]]) -> Events:
     return at_once(*((i, steps(i, (i + 1) % count)) for i in range(count)))
 
