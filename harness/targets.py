@@ -289,6 +289,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     broken: frozenset[str] = frozenset()
 
 
+class Pace(msgspec.Struct, frozen=True, kw_only=True):
+    """How a simulated target gets through a cycle of faults in about a second. `options`: with
+    which it recovers that soon. `interval_s`: between the steps of a cycle; long enough for another
+    node to take over."""
+
+    interval_s: float
+    options: Mapping[str, str] = {}
+
+
 class Weakness(msgspec.Struct, frozen=True, kw_only=True):
     """What a target breaks by design under any of some `faults`, if it has not all options in
     `unless`. `keeps`: the claims that it keeps even so; each other one proves nothing then."""
@@ -302,16 +311,16 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     """How bugs of a target are hunted.
 
     `workloads`: those that come first. `trials`: the faults that are drawn most often; each
-    workload begins with the first one. `interval_s`: between the steps of a cycle of faults;
-    long enough for another node to take over. `options`: of the target; those with which it
-    recovers soon let a run have more faults. `domains`: by option, other values with which a run
-    may go where it has not been. `settings`: the same for fields of a specification, in place of
-    the usual values. `lacks`: the workloads for which it lacks commands. `weaknesses`: what it
-    does not promise, by faults."""
+    workload begins with the `first` so many. `pace`: if simulated runs may be short. `options`:
+    of the target; those with which it recovers soon let a run have more faults. `domains`: by
+    option, other values with which a run may go where it has not been. `settings`: the same for
+    fields of a specification, in place of the usual values. `lacks`: the workloads for which it
+    lacks commands. `weaknesses`: what it does not promise, by faults."""
 
     workloads: Sequence[str] = ()
     trials: Sequence[Trial] = ()
-    interval_s: float = 1.0
+    first: int = 1
+    pace: Pace | None = None
     options: Mapping[str, str] = {}
     domains: Mapping[str, Sequence[str]] = {}
     settings: Mapping[str, Sequence[Any]] = {}

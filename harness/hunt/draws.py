@@ -19,27 +19,26 @@ from pathlib import Path
 from typing import Any
 
 from harness.errors import UsageError
+from harness.hunt import lengths
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
 from harness.registry import names
 from harness.running.assembly import assemble
-from harness.running.plan import BRISK, incompatible
+from harness.running.plan import incompatible
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
 from harness.targets import Trial, hunting_of
 
 # What counts is how many faults a hunt has, with how many workloads, and what clients do meanwhile.
-# So runs are short, with few operations and few old keys, which each snapshot would copy. A client
-# that waits for an answer of a primary that is cut off does nothing else, so there are many.
+# So runs have few operations, and few old keys, which each snapshot would copy. A client that waits
+# for an answer of a primary that is cut off does nothing else, so there are many.
 USUAL: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
 OLD_KEYS = 50  # of the workload `register`
-# Cycles in a run: of a quiet time and one fault, or several that overlap. Most bugs show in the
-# first one that suits them; others need what earlier ones have left.
+# Cycles in a run of a target that has a pace. Most bugs show in the first one that suits them;
+# others need what earlier ones have left.
 CYCLES = (1.25, 1.25, 3.25)
-FIRST_CYCLES = 2.1  # of the runs with which a hunt begins
-INTERVALS_OF_ALL = 10  # that a run takes whose seed draws the faults
-REAL_S = 12.0  # that a run on real servers takes at least, as they take seconds to start
+FIRST_CYCLES = (2.1, 1.25)  # with the first trial, and with the others that a hunt begins with
 # Two operations meet on a key within a window of milliseconds as often as the square of the
 # rate. So some runs have that, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
@@ -85,7 +84,12 @@ class Draws:
         self._workloads = [given["workload"]] if "workload" in given else every
         self._settings = {**SETTINGS, **self._hunting.settings}
         self._faults = {fault.name: fault for fault in catalogue.every()}
-        self._possible = self._places()
+        self._pace = lengths.pace_for(self._hunting, self._given)
+        try:
+            self._possible = self._places()
+        except UsageError:  # options that are given may not go with those of the pace
+            self._pace = None
+            self._possible = self._places()
         self._strongest = self._greetings()
         self._drawn: Counter[str] = Counter()  # how often each choice was made
 
@@ -127,11 +131,14 @@ class Draws:
         return found
 
     def _greetings(self) -> list[Fields]:
-        """Return each workload with the first of the target's trials that proves something."""
-        trial = next((trial for trial in self._hunting.trials if not trial.broken), None)
-        if trial is None:
-            return []
-        return [{**_setup(trial), "workload": w, "nemesis": trial.nemesis} for w in self._workloads]
+        """Return each workload with the first of the target's trials that prove something."""
+        trials = [trial for trial in self._hunting.trials if not trial.broken]
+        return [
+            {**_setup(trial), "workload": workload, "nemesis": trial.nemesis,
+             "cycles": FIRST_CYCLES[number > 0]}
+            for number, trial in enumerate(trials[: self._hunting.first])
+            for workload in self._workloads
+        ]  # fmt: skip
 
     # --- what is drawn
 
@@ -139,29 +146,25 @@ class Draws:
         """Return the specification of some fields. Raises `UsageError`. `planned`: with the faults
         that are given, if any are."""
         given = self._given if planned else {**self._given, "nemesis": NONE}
-        options = [self._hunting.options, fields.get("options", {}), given.get("options", {})]
-        whole = {
-            **USUAL,
-            "interval_s": self._hunting.interval_s,
-            **fields,
-            "seed": self._seed,
-            **given,
-        }
+        paced = self._pace.options if self._pace else {}
+        options = [
+            self._hunting.options,
+            paced,
+            fields.get("options", {}),
+            given.get("options", {}),
+        ]
+        whole = {**USUAL, **fields, "seed": self._seed, **given}
         whole["options"] = {name: text for each in options for name, text in each.items()}
-        intervals = self._intervals(whole["nemesis"], whole.pop("cycles", FIRST_CYCLES))
-        least_s = 0 if whole["environment"] == "simulated" else REAL_S
-        whole.setdefault("time_limit_s", max(least_s, round(intervals * whole["interval_s"], 1)))
+        cycles, nemesis = whole.pop("cycles", 1), whole["nemesis"]
+        if self._pace is None:
+            whole = lengths.usual(nemesis) | whole
+        else:
+            faults = [self._faults.get(name) for name in nemesis.split(",")]
+            interval_s = whole.setdefault("interval_s", self._pace.interval_s)
+            whole.setdefault("time_limit_s", lengths.short_s(nemesis, faults, interval_s, cycles))
         if whole["workload"] == "register":
             whole.setdefault("keys", OLD_KEYS)
         return Spec(**whole)
-
-    def _intervals(self, nemesis: str, cycles: float) -> float:
-        """Return how many intervals so many cycles take: faults begin one apart, and end one
-        later."""
-        if nemesis == ALL:
-            return INTERVALS_OF_ALL
-        first = [self._faults.get(name) for name in nemesis.split(",")[:-1]]
-        return cycles * (2 + sum(1 / BRISK if f and f.traits.widens else 1 for f in first))
 
     def _fields(self) -> Fields:
         if self._strongest:
@@ -188,7 +191,7 @@ class Draws:
             if self._happens(SETTING_PERCENT):
                 self._set(fields, name)
         fields["cycles"] = self._rng.choice(CYCLES)
-        if fields["nemesis"] != ALL and self._happens(BUSY_PERCENT):
+        if self._pace and fields["nemesis"] != ALL and self._happens(BUSY_PERCENT):
             fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
         return fields
 

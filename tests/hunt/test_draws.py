@@ -53,9 +53,32 @@ def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path)
 
 
 def test_every_workload_meets_strong_faults_first() -> None:
-    specs = drawn("memorydb", len(WORKLOADS))
-    assert {spec.workload for spec in specs} == WORKLOADS
-    assert {spec.nemesis for spec in specs} == {"cut-and-kill"}
+    pairs = {(spec.workload, spec.nemesis) for spec in drawn("memorydb", 2 * len(WORKLOADS))}
+    assert pairs == {(w, fault) for w in WORKLOADS for fault in ("cut-and-kill", "move-slots")}
+
+
+def test_simulated_runs_are_short() -> None:
+    specs = drawn("memorydb", 60)
+    assert sum(spec.time_limit_s for spec in specs) < 4 * len(specs)
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"environment": "local"},
+        {"options": {"lease-ms": "500"}},
+        {"options": {"backoff-ms": "2000"}},
+        {"require_ok": 1000},
+        {"interval_s": 0.01},
+    ],
+    ids=str,
+)
+def test_what_needs_more_time_gets_it(given: dict[str, Any]) -> None:
+    assert {spec.time_limit_s for spec in drawn("memorydb", 5, **given)} == {12}
+
+
+def test_all_leaves_real_servers_time_to_elect() -> None:
+    assert drawn("sentinel", 1, environment="local", nemesis="all")[0].interval_s is None
 
 
 def test_a_seed_always_draws_the_same() -> None:

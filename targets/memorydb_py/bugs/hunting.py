@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.targets import Hunting, Trial
+from harness.targets import Hunting, Pace, Trial
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
 
@@ -11,8 +11,9 @@ HUNTING = Hunting(
     workloads=("register", "list-append", "rw-register", "set", "queue", "lock", "replica-reads",
                "counter", "ttl", "wait", "keyspace"),
     trials=(
-        # A primary loses its place while clients use it.
         Trial(nemesis="cut-and-kill"),
+        Trial(nemesis="move-slots", nodes=4, options=TWO),
+        # A primary loses its place while clients use it.
         Trial(nemesis="partition-log"),
         Trial(nemesis="partition-acks"),
         Trial(nemesis="slow,partition-one-way"),
@@ -28,20 +29,20 @@ HUNTING = Hunting(
         Trial(nemesis="split-and-kill"),
         Trial(nemesis="slow-disk,power-all"),
         Trial(nemesis="partition-azs,power-all"),
-        # Slots move.
-        Trial(nemesis="move-slots", nodes=4, options=TWO),
+        # A move of slots is disturbed.
         Trial(nemesis="move-and-kill", nodes=4, options=TWO),
         Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO),
         Trial(nemesis="move-slots,membership", nodes=6, options=THREE),
         Trial(nemesis="move-slots,partition-log", nodes=4, options=TWO),
         Trial(nemesis="ambush,move-slots", nodes=4, options=TWO),
     ),
-    interval_s=0.65,
-    options={"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"},
+    first=2,
+    options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
+    pace=Pace(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # Not `max-record-bytes`: the model behind `commands` does not know who is refused for it.
     domains={
         "lease-ms": ("100",),
-        "backoff-ms": ("800",),
+        "backoff-ms": ("1000",),
         "drift-percent": ("10",),
         "max-waiting": ("3", "20"),
         "client-output-buffer-limit": ("normal 200kb 0 0", "normal 1mb 10kb 1"),
