@@ -23,7 +23,8 @@ from harness.cli.run import make_spec
 from harness.environments.protocol import PRIMARY
 from harness.errors import UsageError
 from harness.history import History, Op, read_history
-from harness.history.events import ApplicationEnded, Doubt, operations
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.results import Run

@@ -17,7 +17,7 @@ import redis
 
 from harness import campaign
 from harness.environments.ports import Ports
-from harness.history.events import OthersSeen, TrafficSeen
+from harness.history.application_events import OthersSeen, TrafficSeen
 from harness.history.files import read_history
 from harness.history.record import Results
 from harness.history.recorded import Recorded

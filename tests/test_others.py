@@ -6,7 +6,7 @@ import asyncio
 import socket
 from collections import Counter
 
-from harness.history.events import OthersSeen
+from harness.history.application_events import OthersSeen
 from harness.probes.others import Others
 
 

@@ -11,6 +11,7 @@ import pytest
 import harness
 from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
+from harness.history.application_events import TrafficSeen
 from harness.history.record import Results
 from harness.results import Run
 from harness.spec import Spec
@@ -49,7 +50,7 @@ def test_all_that_the_shop_says_is_judged_and_valid(tmp_path: Path, monkeypatch)
     assert results.valid is True, results.why
     assert results.claims["application"].evidence["code"] == 0
     history, _ = read_history(run.history)
-    (seen,) = events.read(history.nemesis_pairs()).of(events.TrafficSeen)
+    (seen,) = events.read(history.nemesis_pairs()).of(TrafficSeen)
     assert (seen.what.unknown, seen.what.lost, seen.what.empty) == ({}, {}, True)
     written = {key for op in history if op.f == "exec" for _, key, *_ in op.value[1][0][2]}
     assert len(written) > 50, "orders were written"

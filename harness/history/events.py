@@ -12,8 +12,15 @@ from collections.abc import Iterable
 from typing import Any, ClassVar, Generic, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from harness.errors import HistoryError
+from harness.history.application_events import (
+    ApplicationEnded,
+    DriverCalled,
+    OthersSeen,
+    TrafficSeen,
+)
 from harness.history.operations import NEMESIS, Op, Pair
 
 START, STOP = "start-", "stop-"
@@ -306,86 +313,6 @@ class BugHit(msgspec.Struct, frozen=True, kw_only=True):
     hits: int
 
 
-class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What other programs said to the servers, as it was recorded.
-
-    `connections`, `commands`: how many. `idle`: how many of these connections never wrote. `asked`:
-    how often the commands came that name no keys, the most frequent ones. `written`: how many keys
-    had acknowledged writes. `unknown`: how many keys were changed by what the model can't follow,
-    by command. `lost`: how many connections could not be followed to their end, by the reason; the
-    history has no operations after the first of them was lost. `whole`: the history has all that
-    was said.
-    `scripts`: the texts of scripts, which operations name by their SHA-1. `empty`: no key had a
-    value before, as on servers that were started for the run. `before`: on others, by database,
-    which of the keys that were used had one, in Latin-1; None where that is not known.
-    """
-
-    NAME: ClassVar[str] = "traffic"
-    connections: int = 0
-    commands: int = 0
-    idle: int = 0
-    asked: dict[str, int] = {}
-    written: int = 0
-    unknown: dict[str, int] = {}
-    lost: dict[str, int] = {}
-    scripts: dict[str, str] = {}
-    empty: bool = False
-    before: dict[str, list[str]] | None = None
-    whole: bool = True
-
-
-class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """What reached the servers round the recorder, by programs that use other addresses.
-
-    `written`: by node, how often which commands that write were executed and not recorded.
-    `of_scripts`: those of them that recorded scripts may have executed, too. `writers`, `readers`:
-    connections of such programs, each with its address and what it was seen to send; readers sent
-    nothing that writes. `untold`: why it is not known what others wrote."""
-
-    NAME: ClassVar[str] = "others"
-    written: dict[str, dict[str, int]] = {}
-    of_scripts: list[str] = []
-    writers: list[str] = []
-    readers: list[str] = []
-    untold: str | None = None
-
-
-class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """The application whose commands were the workload has ended, `seconds` after it began.
-
-    `runs`: how often it ended by itself; `failed`: how often of these with another exit code than
-    0. `code`: the exit code of the first time that it failed, or 0; None if it never ended by
-    itself. `stopped`: the harness has ended it, when the time was over. `output`: the last lines
-    that it printed, when it first failed or at last."""
-
-    NAME: ClassVar[str] = "application"
-    code: int | None = None
-    runs: int = 0
-    failed: int = 0
-    stopped: bool = False
-    seconds: float = 0.0
-    output: list[str] = []
-
-
-class DriverCall(msgspec.Struct, frozen=True, array_like=True):
-    """A call of a driver. `caller`: makes one after the other. `called`, `returned`: in ns; None if
-    it never returned. `command`: its words. `value`: what the driver returned, or `error`."""
-
-    caller: int
-    called: int
-    command: list[str]
-    returned: int | None = None
-    value: Any = None
-    error: str | None = None
-
-
-class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
-    """Some calls of the driver whose commands were the workload."""
-
-    NAME: ClassVar[str] = "calls"
-    calls: list[DriverCall] = []
-
-
 Noted = (
     Healed
     | Settled
@@ -472,10 +399,21 @@ class Events(list[Event[Any]]):
     def faults(self) -> list[tuple[Event[FaultBegan], Event[FaultEnded] | None]]:
         """Return every fault that began, failed or was skipped, with its end, if there is one."""
         ends = {(e.what.fault, e.what.number): e for e in self.of(FaultEnded) if e.error is None}
-        return [
+        pairs = (
             (began, ends.get((began.what.fault, began.what.number)) if began.happened else None)
             for began in self.of(FaultBegan)
-        ]
+        )
+        return [(_as_it_struck(began, end), end) for began, end in pairs]
+
+
+def _as_it_struck(began: Event[FaultBegan], end: Event[FaultEnded] | None) -> Event[FaultBegan]:
+    """Return the beginning of a fault; of an ambush, that of its blow, which only its end tells."""
+    struck = end.what.effect.get("struck") if end and began.what.fault == "ambush" else None
+    if not struck:
+        return began
+    time = began.time + struck["after_ms"] * 10**6
+    what = replace(began.what, did=began.what.did | struck)
+    return replace(began, time=time, ended=time, what=what)
 
 
 # --- writing

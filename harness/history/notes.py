@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from harness.history.application_events import ApplicationEnded, OthersSeen, TrafficSeen
 from harness.history.events import (
     Alarm,
-    ApplicationEnded,
     BugHit,
     Compared,
     Digests,
@@ -16,12 +16,10 @@ from harness.history.events import (
     Healed,
     InvariantBroken,
     Noted,
-    OthersSeen,
     ProcessEnded,
     Settled,
     SlotsRepaired,
     SlotsSeen,
-    TrafficSeen,
 )
 from harness.history.sentences import counted, lasting, listed
 

@@ -264,10 +264,14 @@ class _SlowDisks(msgspec.Struct):
 
 class _Ambush(msgspec.Struct):
     way: str
+    node: str | None = None
+    point: str = ""
 
     def told(self) -> Told:
-        links = {"in": "the links to", "out": "the links from"}.get(self.way, "the links of")
-        return Told("an ambush began", f"to cut {links} a process that does something rare")
+        if self.node is None:
+            return Told("an ambush waited")
+        links = {"in": "to", "out": "from"}.get(self.way, "of")
+        return Told(f"the links {links} {self.node} were cut", f"just as {self.point}")
 
 
 class _Wiped(msgspec.Struct):
@@ -388,12 +392,6 @@ def _ended(code: int | None) -> str:
     return f"it had ended by signal {-code}" if code < 0 else f"it had ended with exit code {code}"
 
 
-def _struck(it: Mapping[str, Any] | None) -> str:
-    if it is None:
-        return "it struck nobody"
-    return f"after {lasting(it['after_ms'])} it cut off {it['node']}, where {it['point']}"
-
-
 def _ahead(ms: float) -> str:
     return f"its clock was {lasting(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
@@ -404,7 +402,7 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "delayed_bytes": lambda count: f"it delayed {size(count) if count else 'nothing'}",
     "lost_segments": lambda count: f"{counted(count, 'segment')} lost",
     "ahead_ms": _ahead,
-    "struck": _struck,
+    "struck": lambda it: "" if it else "it struck nobody",
     "exit_code": _ended,
     "outlived": lambda why: f"but {why}",
     "away_ms": lambda ms: f"it was away for {lasting(ms)}",

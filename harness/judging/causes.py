@@ -21,7 +21,7 @@ ENDS: Final = frozenset(
 )  # fmt: skip
 RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LASTING: Final = frozenset(
-    {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect"}
+    {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush"}
 )
 CLOCKS: Final = frozenset({"clock-jump", "clock-drift"})
 
@@ -49,6 +49,7 @@ def cause(
         (began, healed)
         for began, healed in recorded.events.faults()
         if began.happened and began.ended is not None and began.ended <= end
+        if began.what.fault != "ambush" or "node" in began.what.did  # else it struck nobody
         if began.time >= begin or (_lasts(began.what.fault) and _stood(healed, begin))
     ]
     kinds = [CLOCKS] if timed else []

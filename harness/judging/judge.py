@@ -27,15 +27,8 @@ from harness.checkers.claims.wait import KeptByReplicas
 from harness.checkers.scope import hardly_tested, scope_of, untested
 from harness.checkers.verdict import UNKNOWN, Checker, worst
 from harness.environments.nodes import node_names
-from harness.history.events import (
-    BugHit,
-    Compared,
-    InvariantBroken,
-    OthersSeen,
-    RoutesSeen,
-    Settled,
-    SlotsSeen,
-)
+from harness.history.application_events import OthersSeen
+from harness.history.events import BugHit, Compared, InvariantBroken, RoutesSeen, Settled, SlotsSeen
 from harness.history.record import Asked, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import with_headlines

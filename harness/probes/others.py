@@ -24,7 +24,7 @@ import msgspec
 import redis.exceptions as rx
 
 from harness.clients import ConnectFailed, RedisConnection
-from harness.history.events import OthersSeen
+from harness.history.application_events import OthersSeen
 from harness.inputs.addresses import shown
 
 EVERY_S: Final = 1.0

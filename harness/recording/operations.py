@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness.errors import HistoryError
-from harness.history.events import NodeRole, TrafficSeen
+from harness.history.application_events import TrafficSeen
+from harness.history.events import NodeRole
 from harness.recording import frames
 from harness.recording.conversations import Conversation, Exchange
 from harness.recording.frames import HEARD, REPLY, REQUEST

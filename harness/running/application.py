@@ -12,7 +12,8 @@ import asyncio
 from typing import Final
 
 from harness.environments.protocol import Heard, ServesApplications
-from harness.history.events import ApplicationEnded, Doubt
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Doubt
 from harness.nemesis.schedule import planned
 from harness.running.context import RunContext
 from harness.running.meanwhile import inject, tell, wait

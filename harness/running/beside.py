@@ -9,7 +9,7 @@ import redis.exceptions as rx
 
 from harness.clients import ConnectFailed, RedisConnection, WrongReply
 from harness.environments.protocol import CanStart, ServesApplications
-from harness.history.events import OthersSeen
+from harness.history.application_events import OthersSeen
 from harness.probes.existing import Existing, add_existing
 from harness.probes.others import Others
 from harness.recording.operations import Recording

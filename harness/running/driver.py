@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from harness.drivers import command_of
 from harness.errors import UsageError
-from harness.history.events import Doubt, DriverCall, DriverCalled
+from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.events import Doubt
 from harness.history.files import LINE_BYTES_MAX
 from harness.nemesis.schedule import planned
 from harness.running.application import environment_of

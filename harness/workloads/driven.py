@@ -13,7 +13,7 @@ from harness.checkers.claims.driver import CallersBack, OncePerCall
 from harness.checkers.claims.driver_effects import ACQUIRE, RELEASE, TAKE
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
-from harness.history.events import DriverCall
+from harness.history.application_events import DriverCall
 from harness.workloads.application import Application
 from harness.workloads.base import WorkloadOptions
 

@@ -10,11 +10,13 @@ import pytest
 
 from harness import campaign
 from harness.errors import UsageError
-from harness.history.sentences import measured
+from harness.history.sentences import did, measured
+from harness.judging.causes import cause
 from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
 
+MS = 10**6
 HANDS_OVER = "a primary handed over"
 
 
@@ -42,7 +44,11 @@ def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_m
     assert after_ms <= struck["after_ms"] < after_ms + 20
     ends = {link.split(">").index(struck["node"]) for link in ended.effect["by_link"]}
     assert ends == {"in": {1}, "out": {0}, "both": {0, 1}}[way]
-    assert f"it cut off {struck['node']}, where {HANDS_OVER}" in measured(ended.effect)
+    began, _ = judged.recorded.events.faults()[0]
+    assert began.time >= (500 + after_ms) * MS
+    told = did("ambush", began.what.did)
+    assert str(told).endswith(f" {struck['node']} were cut, just as {HANDS_OVER}")
+    assert cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause == f"while {told.what}"
     assert judged.results.valid is not False, judged.results.why
 
 
@@ -51,6 +57,7 @@ def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
     assert not ended.effective
     assert measured(ended.effect) == "it struck nobody"
     assert judged.results.valid == "unknown"
+    assert "ambush" not in cause(judged.recorded, 0, 1150 * MS, None, None).clause
 
 
 def test_it_is_refused_where_no_point_is_heard(tmp_path: Path) -> None:

@@ -6,7 +6,8 @@ import hashlib
 
 import pytest
 
-from harness.history.events import NodeRole, TrafficSeen
+from harness.history.application_events import TrafficSeen
+from harness.history.events import NodeRole
 from harness.history.operations import History
 from harness.recording import frames
 from tests.recording.conversation import MS, Tape, bulk

@@ -32,7 +32,7 @@ from harness.checkers.claims.findings import Findings, at_node, ended
 from harness.checkers.claims.lost_writes import terms
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import TrafficSeen
+from harness.history.application_events import TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.models.base import INCONSISTENT

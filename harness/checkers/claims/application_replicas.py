@@ -16,8 +16,8 @@ from harness.checkers.claims.application_model import ServerModel
 from harness.checkers.claims.application_words import connection, told
 from harness.checkers.claims.findings import Findings, at_node, ended
 from harness.checkers.verdict import Verdict
+from harness.history.application_events import TrafficSeen
 from harness.history.columns import OPEN
-from harness.history.events import TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 

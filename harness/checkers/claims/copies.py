@@ -7,7 +7,8 @@ from typing import Any
 from harness.checkers.claims.expiry import RELATIVE
 from harness.checkers.claims.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import Compared, TrafficSeen
+from harness.history.application_events import TrafficSeen
+from harness.history.events import Compared
 from harness.history.recorded import Recorded
 
 DIFFER = "keys differ between nodes for good"

@@ -14,15 +14,8 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import (
-    Alarm,
-    ApplicationEnded,
-    Doubt,
-    Ended,
-    FaultEnded,
-    ProcessEnded,
-    Settled,
-)
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
 from harness.history.operations import CRASHED, Pair
 from harness.history.record import Scope
 from harness.history.recorded import Recorded

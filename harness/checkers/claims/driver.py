@@ -17,8 +17,8 @@ from harness.checkers.claims.application_words import answer, connection
 from harness.checkers.claims.driver_effects import Effects, changed, is_answered, reply_to, words_of
 from harness.checkers.claims.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
 from harness.history.columns import OPEN
-from harness.history.events import DriverCall, DriverCalled, TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import ApplicationEnded
+from harness.history.application_events import ApplicationEnded
 from harness.history.recorded import Recorded
 
 TOLD: Final = 2  # last lines that the sentence has; the evidence has more

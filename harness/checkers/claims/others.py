@@ -12,7 +12,7 @@ from msgspec import to_builtins
 
 from harness.checkers.claims.evictions import doubted
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import OthersSeen
+from harness.history.application_events import OthersSeen
 from harness.history.recorded import Recorded
 
 NAMED = 3  # of commands and connections in the sentence; the evidence has more
