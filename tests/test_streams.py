@@ -22,6 +22,7 @@ from harness.results import plan_run
 from harness.spec import Spec
 from harness.streams import stream
 from harness.workloads.commands import Commands
+from harness.workloads.register import FIRST_QUIET
 from harness.workloads.wait import LIVE_KEYS
 
 CLIENTS = 10
@@ -64,7 +65,9 @@ def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) 
         if op.process == NEMESIS and op.f == "heal":
             break
         if op.type == "invoke" and isinstance(op.process, int):
-            if workload == "wait" and op.node is not None:  # follows what WAIT has answered
+            # These take the place of another one: after what WAIT has said, or at a new primary.
+            is_quiet = workload == "register" and op.f == "write" and op.value[0] >= FIRST_QUIET
+            if is_quiet or (workload == "wait" and op.node is not None):
                 sequences[op.process % clients].append(ANY)
                 continue
             # Whether there is a key to remove depends on the answers.

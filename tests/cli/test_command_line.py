@@ -137,7 +137,7 @@ BAD = {
     "run --target mysql": "unknown target 'mysql'; available: cluster, memorydb,",
     "run --target nowhere:Thing": "can't load the target 'nowhere:Thing'",
     "run --workload chess": "unknown workload 'chess'; available: application, bank, commands,",
-    "run --nemesis meteor": "unknown fault 'meteor'; available: client-pause, clock-drift,",
+    "run --nemesis meteor": "unknown fault 'meteor'; available: ambush, client-pause,",
     "run --nemesis partition-ring": "needs at least 4 nodes",
     "run --nodes 1 --nemesis failover": "needs at least 2 nodes",
     "run --nodes ²": "--nodes: '²' is not host:port",

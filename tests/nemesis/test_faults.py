@@ -234,7 +234,7 @@ def test_all_chooses_every_available_fault() -> None:
 @pytest.mark.parametrize(
     ("names", "env", "target", "reason"),
     [
-        ("earthquake", FakeEnv(), WithFailover(), "unknown fault 'earthquake'; available: client-"),
+        ("earthquake", FakeEnv(), WithFailover(), "unknown fault 'earthquake'; available: ambush,"),
         ("failover", FakeEnv(), Plain(), "target plain has no operator failover ("),
         ("kill", EXTERNAL, WithFailover(),
          "the external environment can't kill processes (docker, docker-attached, local, netns, "),
