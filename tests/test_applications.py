@@ -287,8 +287,9 @@ def test_the_tour_shows_which_orders_of_an_application_are_lost(tmp_path: Path) 
     assert done.returncode == 1, done.stdout + done.stderr
     (gone,) = re.findall(r"(\d+) of 5000 confirmed orders are gone", done.stdout)
     told = [int(count) for count in re.findall(r"  lost      (\d+) order:\*: ack", done.stdout)]
-    # Those that were lost after the application had looked for them are told, too.
-    assert 0 < int(gone) <= sum(told), done.stdout
+    # Those that were lost after the application had looked for them are told, too: that may be all.
+    assert told, done.stdout
+    assert int(gone) <= sum(told), done.stdout
 
 
 def test_a_verdict_that_is_interrupted_is_not_begun_again(
