@@ -1,7 +1,7 @@
 """A process is cut off at the moment in which it does something rare.
 
 Some windows last for one round trip and open once in a run: a primary has sent that it hands over,
-and has no answer yet. A fault that begins by the clock meets such a window once in thousands. Code
+and has no answer yet. A fault that begins by the clock hardly ever meets such a window. Code
 marks what it seldom does as points (`harness.points`), and in a simulation the nemesis hears of
 them at once. The more often a point was reached before, the less likely it is struck, so that
 those of every request do not use up the faults. After CrashTuner (Lu et al., SOSP 2019), which
@@ -78,7 +78,7 @@ class Waiting:
 
     def _is_chosen(self, before: int) -> bool:
         """Return whether to strike at a point that was reached so often before: every second time
-        at first, and so seldom later that the chances of all later times add up to less than 1."""
+        at first, and later ever more seldom, by the square of that number."""
         return self._rng.randrange(8 + before * before) < 4
 
     async def _lie_in_wait(self) -> None:
