@@ -31,6 +31,7 @@ FLAGS = {
     "rate": "rate",
     "time_limit_s": "time-limit",
     "interval_s": "interval",
+    "rest_s": "rest",
     "timeout_s": "timeout",
     "clients": "clients",
     "environment": "env",
@@ -91,6 +92,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     """A test. `concurrency`: workers. `rate`: invocations a second over all of them, 0 for no
     limit. `time_limit_s`: length of the phase with faults. `interval_s`: mean wait between the
     steps of a fault cycle; None: 1.5, less in short runs, which need room for a whole cycle.
+    `rest_s`: mean time without a fault before each cycle; None: the interval.
     `nodes`: None for three, or as many as the seed draws; addresses that are given here become
     `addresses`: host:port,… of servers that already run, see `inputs.addresses`. `environment`:
     if it is empty, the one that the addresses or the place ask for. `program`: the command that
@@ -154,6 +156,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     application_variables: dict[str, str] = {}
     keep_values: bool = False
     driver: str | None = None
+    rest_s: float | None = None
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
@@ -218,6 +221,10 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             (
                 self.interval_s is None or 0 < self.interval_s <= 1e6,
                 "--interval must be between 0 and 1e6 seconds",
+            ),
+            (
+                self.rest_s is None or 0 <= self.rest_s <= 1e6,
+                "--rest must be between 0 and 1e6 seconds",
             ),
             (
                 self.timeout_s is None or 0.01 <= self.timeout_s <= 1e4,

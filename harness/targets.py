@@ -281,12 +281,18 @@ class MarksPoints(Target, Protocol):
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
     """Faults under which the bugs of a target are hunted. `nemesis`: as --nemesis. `nodes`,
     `options`: of the target, beside those of all runs. `broken`: the claims that the target breaks
-    under them as it is, which prove nothing."""
+    under them as it is, which prove nothing. `workloads`: those that suit them best; a hunt begins
+    with each. `paced`: fields of the specification of a short run, see `Pace`. `bounds`: those
+    that say what the target promises under just these faults and settings, such as
+    `max_unavailable_s`; nothing more is drawn for such a trial."""
 
     nemesis: str
     nodes: int | None = None
     options: Mapping[str, str] = {}
     broken: frozenset[str] = frozenset()
+    workloads: Sequence[str] = ()
+    paced: Mapping[str, Any] = {}
+    bounds: Mapping[str, Any] = {}
 
 
 class Pace(msgspec.Struct, frozen=True, kw_only=True):

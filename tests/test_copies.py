@@ -99,6 +99,24 @@ def compared(one: Node, other: Node, waited: Callable[[], float] = lambda: 0.0) 
     return asyncio.run(compare(shard, KEYS, nodes.__getitem__, waited))  # type: ignore[arg-type]
 
 
+@pytest.mark.parametrize("goes", [False, True])
+def test_an_expired_key_must_go_without_being_asked_for_at_the_primary(goes: bool) -> None:
+    one, other = (node(f"SET s 1 PXAT {NOW_MS + 1}") for node in (primary, replica))
+    one.now_ms += 1000
+    answer, looks = other._answer, []
+
+    def later(command: Sequence[Any]) -> Any:  # its engine does not know that time has passed
+        if command == ("TYPE", "s"):
+            looks.append(command)
+            if goes and len(looks) == 3:
+                other.do("DEL s")
+        return one._answer(command) if command[0] == "TIME" else answer(command)
+
+    other._answer = later  # type: ignore[method-assign]
+    found = compared(one, other)
+    assert [each.at_node[-10:] for each in found.differences] == ([] if goes else ["999 ms ago"])
+
+
 def test_long_values_are_shown_where_they_differ() -> None:
     many = " ".join(map(str, range(1000)))
     found = compared(primary(f"RPUSH l {many} mine"), replica(f"RPUSH l {many} other"))

@@ -154,6 +154,18 @@ def test_a_short_simulation_with_an_interval_has_several_cycles(tmp_path: Path) 
     assert len(later) >= 4
 
 
+def test_without_a_rest_each_cycle_begins_when_the_last_one_ends(tmp_path: Path) -> None:
+    def rests(**given) -> list[float]:
+        spec = Spec(target="memorydb", environment="simulated", nemesis="partition-azs",
+                    time_limit_s=20, interval_s=0.5, **given)  # fmt: skip
+        return [b.at_s - a.until_s for a, b in pairwise(assemble(spec, tmp_path).plan.faults)]
+
+    assert set(rests(rest_s=0)) == {0}
+    assert 1.2 <= min(rests(rest_s=2)) <= max(rests(rest_s=2)) <= 2.8
+    assert rests(rest_s=0.5) == rests()
+    assert "--rest 0" in Spec(rest_s=0.0).command()
+
+
 def test_an_application_follows_sentinels_before_the_next_cut(tmp_path: Path) -> None:
     def rests(**given) -> list[float]:
         spec = Spec(target="sentinel", time_limit_s=60, **given)

@@ -171,6 +171,14 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     help="Mean time between the steps of a fault cycle.  [default: 1.5s, less in short runs]",
 )
 @click.option(
+    "--rest",
+    "rest_s",
+    type=Time(),
+    default=None,
+    help="Mean time without a fault before each cycle. With 0 a fault meets what the one before it "
+    "has left, such as a replica that is behind.  [default: the interval]",
+)
+@click.option(
     "--timeout",
     "timeout_s",
     type=Time(),

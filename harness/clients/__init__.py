@@ -3,7 +3,7 @@
 `connection` is one connection, `replies` the kinds of reply that commands have, `outcomes` the
 table that maps errors to fail or info, `client` the client of a worker, `concern` what must have a
 write before that client takes it as acknowledged, `guide` how it learns from servers alone where
-primaries are, `tls` whether one side alone has TLS.
+primaries are, `switchboard` its other connections, `tls` whether one side alone has TLS.
 """
 
 from harness.clients import replies
@@ -11,6 +11,7 @@ from harness.clients.client import Apply, DatabaseClient, KeysOf, Router
 from harness.clients.concern import WriteConcern, concerned, parse_concern
 from harness.clients.connection import (
     ConnectFailed,
+    Lender,
     RedisConnection,
     error_of_exec,
     transaction,
@@ -34,6 +35,7 @@ __all__ = [
     "Guide",
     "Guiding",
     "KeysOf",
+    "Lender",
     "RedisConnection",
     "Router",
     "WriteConcern",

@@ -21,6 +21,7 @@ from harness.clients.connection import ConnectFailed, RedisConnection
 from harness.clients.guide import Guiding
 from harness.clients.outcomes import Form, outcome_of
 from harness.clients.replies import WrongReply
+from harness.clients.switchboard import Switchboard
 from harness.clients.turns import Turns
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.history.operations import Op, OpType, wrong_reply
@@ -99,6 +100,7 @@ class DatabaseClient:
         self._timeout_s = timeout_s
         self._stays = stays
         self._turns = turns or Turns()
+        self._switchboard = Switchboard(router.topology, self._new_connection, self._turns)
         self._connections: dict[tuple[str, bool], RedisConnection] = {}  # by node and readonly
         self._primaries: dict[str, str] = {}  # by shard, as far as this client knows
         self._owners: dict[int, str] = {}  # the shards of slots, as far as one that stays knows
@@ -182,10 +184,14 @@ class DatabaseClient:
         """Return a connection to a node. Raises `ConnectFailed`."""
         connection = self._connections.get((node, readonly))
         if connection is None or not connection.is_open:
-            connection = self._router.open_to(node, self._host, readonly=readonly)
+            connection = self._new_connection(node, readonly)
+            connection.lender = self._switchboard
             await self._turns.open(node, connection, self._timeout_s)
             self._connections[node, readonly] = connection
         return connection
+
+    def _new_connection(self, node: str, readonly: bool) -> RedisConnection:
+        return self._router.open_to(node, self._host, readonly=readonly)
 
     async def _route(self, op: Op) -> str:
         """Return the node that an operation goes to. Raises `ConnectFailed`."""
@@ -249,3 +255,4 @@ class DatabaseClient:
     async def close(self) -> None:
         for node, _ in list(self._connections):
             await self._drop(node)
+        await self._switchboard.close()

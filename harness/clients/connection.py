@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 import redis.exceptions as rx
 from redis.asyncio.connection import (
@@ -27,6 +27,7 @@ from harness.clients.replies import WrongReply
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
+from harness.topology import Topology
 
 _pack: Callable[[tuple[Any, ...]], bytes] | None = None
 with contextlib.suppress(ImportError):  # redis-py works without it too
@@ -40,6 +41,27 @@ class ConnectFailed(Exception):
     answered the handshake, but with a reply that no right server gives."""
 
     wrong_reply = False
+
+
+class Lender(Protocol):
+    """Lends an operation more connections of its client."""
+
+    def topology(self) -> Topology:
+        """Return the shards as they are now, as far as it is known."""
+        ...
+
+    async def lend(self, node: str, *, readonly: bool) -> RedisConnection:
+        """Return an open connection, which the caller closes or gives back. `readonly`: for reads,
+        whatever role the node has. Raises `ConnectFailed`."""
+        ...
+
+    def take_back(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
+        """Take a connection back on which nothing is left."""
+        ...
+
+    async def forget(self, node: str) -> None:
+        """Close the connections to a node that are not lent."""
+        ...
 
 
 class _Certified(SSLConnection):
@@ -72,6 +94,7 @@ class RedisConnection:
         allow reads of a replica (READONLY of Redis Cluster). `fenced`: replicas must not answer
         without it, so the role is asked before and after each command, too."""
         self.address = address
+        self.lender: Lender | None = None  # of the client that has opened it
         self.asking = False  # whether each command follows an ASK redirection
         self._queues = False  # whether the server queues commands, between MULTI and EXEC
         self._of_primary = of_primary

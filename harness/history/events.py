@@ -407,9 +407,10 @@ class Events(list[Event[Any]]):
 
 
 def _as_it_struck(began: Event[FaultBegan], end: Event[FaultEnded] | None) -> Event[FaultBegan]:
-    """Return the beginning of a fault; of an ambush, that of its blow, which only its end tells."""
-    struck = end.what.effect.get("struck") if end and began.what.fault == "ambush" else None
-    if not struck:
+    """Return the beginning of a fault; of one that lay in wait, that of its blow, which only its
+    end tells."""
+    struck = end.what.effect.get("struck") if end else None
+    if not isinstance(struck, dict) or "after_ms" not in struck:
         return began
     time = began.time + struck["after_ms"] * 10**6
     what = replace(began.what, did=began.what.did | struck)

@@ -4,8 +4,9 @@ Nothing is left out by hand. The candidates are all registered workloads and fau
 that the target declares (`Hunting`). What does not fit together is not known here: the planner of
 runs refuses it, and something else is drawn.
 
-First each workload meets the strongest faults that the target names. Later draws prefer what was
-drawn seldom, and mostly add a fault that widens the windows in which others do harm.
+First each workload meets the strongest faults that the target names, and then its other trials meet
+the workloads that suit them. Later draws prefer what was drawn seldom, and mostly add a fault that
+widens the windows in which others do harm.
 
 Rejected: to vary further what had reached new points (`harness.points`). That found no more bugs
 than these draws, and made each run depend on the outcomes of earlier ones.
@@ -38,30 +39,39 @@ OLD_KEYS = 50  # of the workload `register`
 # Cycles in a run of a target that has a pace. Most bugs show in the first one that suits them;
 # others need what earlier ones have left.
 CYCLES = (1.25, 1.25, 3.25)
-FIRST_CYCLES = (2.1, 1.25)  # with the first trial, and with the others that a hunt begins with
+FIRST_CYCLES = 2.1  # of the runs that a hunt begins with
 # Two operations meet on a key within a window of milliseconds as often as the square of the
 # rate. So some runs have that, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
-# How much oftener than others some workloads are drawn: one sees the shortest windows, and one has
+# How much oftener than others some workloads are drawn: one sees the shortest windows, and two have
 # two hundred commands.
-SHARES: Mapping[str, int] = {"workload=register": 3, "workload=commands": 3}
+SHARES: Mapping[str, int] = {
+    "workload=register": 3,
+    "workload=commands": 2,
+    "workload=dialogues": 5,
+}
 # Other values of the fields of a specification, for any target.
 SETTINGS: Mapping[str, Sequence[Any]] = {
     "nodes": (2, 4, 5, 6),
     "concurrency": (5, 12, 60),
     "rate": (40.0, 400.0),
-    "interval_s": (0.2, 1.2),
     "timeout_s": (0.3, 1.0, 3.0),
     "clients": ("stubborn", "following"),
     "value_size": (0, 300, 10_000),
     "keys": (0, 2000),
 }
+# Of the waits between faults: in a simulation, and where servers take seconds to start.
+WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.2, 1.2), "rest_s": (0.0, 0.1)}
+REAL_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
 MOST_FAULTS = 2  # that are named together, and one that widens them
 WIDENED_PERCENT = 60  # how often there is that one
 ALL_PERCENT = 6  # how often the seed draws faults and world
 TRIAL_PERCENT = 60  # how often the faults are those of one of the target's trials
 SETTING_PERCENT = 7  # how often a setting is not the usual one
 TRIES = 300  # to draw what the planner takes
+SUITED_PERCENT = 50  # how often the workload of a trial is one that suits it
+# Who gives other fields than these may change what a trial's bounds rest on.
+HARMLESS = frozenset({"target", "environment", "bug"})
 NOWHERE = Path("/nonexistent")  # the folder of runs that are only planned
 
 Fields = dict[str, Any]  # of a specification, and `cycles`
@@ -82,14 +92,16 @@ class Draws:
         known = [name for name in names("harness.workloads") if name not in without]
         every = list(dict.fromkeys([*self._hunting.workloads, *known]))
         self._workloads = [given["workload"]] if "workload" in given else every
-        self._settings = {**SETTINGS, **self._hunting.settings}
         self._faults = {fault.name: fault for fault in catalogue.every()}
         self._pace = lengths.pace_for(self._hunting, self._given)
+        waits = WAITS if self._given["environment"] == "simulated" else REAL_WAITS
+        self._settings = {**SETTINGS, **waits, **self._hunting.settings}
         try:
             self._possible = self._places()
         except UsageError:  # options that are given may not go with those of the pace
             self._pace = None
             self._possible = self._places()
+        self._trials = [trial for trial in self._hunting.trials if self._admits(trial)]
         self._strongest = self._greetings()
         self._drawn: Counter[str] = Counter()  # how often each choice was made
 
@@ -130,15 +142,20 @@ class Draws:
                     found.setdefault(name, []).append(change)
         return found
 
+    def _admits(self, trial: Trial) -> bool:
+        """Return whether a trial goes with what is given, and with the length of the runs."""
+        if trial.bounds and not self._given.keys() <= HARMLESS:
+            return False
+        return self._pace is not None or not (trial.paced or trial.bounds)
+
     def _greetings(self) -> list[Fields]:
-        """Return each workload with the first of the target's trials that prove something."""
-        trials = [trial for trial in self._hunting.trials if not trial.broken]
-        return [
-            {**_setup(trial), "workload": workload, "nemesis": trial.nemesis,
-             "cycles": FIRST_CYCLES[number > 0]}
-            for number, trial in enumerate(trials[: self._hunting.first])
-            for workload in self._workloads
-        ]  # fmt: skip
+        """Return each workload with the first of the target's trials that prove something, and
+        then each other one with the workloads that suit it."""
+        trials, first = [trial for trial in self._trials if not trial.broken], self._hunting.first
+        pairs = [(trial, workload) for trial in trials[:first] for workload in self._workloads]
+        for turn in range(max((len(trial.workloads) for trial in trials), default=0)):
+            pairs += [(t, t.workloads[turn]) for t in trials[first:] if t.workloads[turn:]]
+        return [{"cycles": FIRST_CYCLES, **_tried(trial), "workload": w} for trial, w in pairs]
 
     # --- what is drawn
 
@@ -173,10 +190,14 @@ class Draws:
 
     def _fresh(self) -> Fields:
         fields: Fields = {"workload": self._pick("workload", self._workloads)}
-        if self._hunting.trials and self._happens(TRIAL_PERCENT):
-            trial = self._pick("trial", self._hunting.trials)
+        if self._trials and self._happens(TRIAL_PERCENT):
+            trial = self._pick("trial", self._trials)
             self._drawn[f"trial={trial}"] += 1
-            fields |= {**_setup(trial), "nemesis": trial.nemesis}
+            fields |= _tried(trial)
+            if trial.workloads and (trial.bounds or self._happens(SUITED_PERCENT)):
+                fields["workload"] = self._rng.choice(trial.workloads)
+            if trial.bounds:
+                return fields
         elif self._happens(ALL_PERCENT):
             fields["nemesis"] = ALL
         else:
@@ -193,6 +214,7 @@ class Draws:
         fields["cycles"] = self._rng.choice(CYCLES)
         if self._pace and fields["nemesis"] != ALL and self._happens(BUSY_PERCENT):
             fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
+            fields.pop("time_limit_s", None)
         return fields
 
     def _with_one_more(
@@ -253,6 +275,11 @@ def _clash(one: Fault, other: Fault) -> bool:
 def _setup(trial: Trial) -> Fields:
     """Return the settings of a trial."""
     return {"nodes": trial.nodes, "options": dict(trial.options)}
+
+
+def _tried(trial: Trial) -> Fields:
+    """Return all fields that a trial sets."""
+    return {**_setup(trial), "nemesis": trial.nemesis, **trial.paced, **trial.bounds}
 
 
 def _pairs(domains: Mapping[str, Iterable[str]]) -> list[tuple[str, str]]:

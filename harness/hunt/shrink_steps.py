@@ -33,7 +33,7 @@ FEW = (4, 8)  # clients that are tried for all operations
 NUMBERINGS = 12  # how many ways to number the clients are tried
 SHARDS = "shards"  # the option of targets that may have several
 # What a plan with operations leaves without an effect.
-UNUSED = ("rate", "interval_s")
+UNUSED = ("rate", "interval_s", "rest_s")
 # What may matter, and has a default.
 FIELDS = (
     "timeout_s", "clients", "value_size", "keys", "write_concern", "max_loss_s",

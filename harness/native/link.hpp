@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <cstdio>
 #include <string>
 #include <utility>
 
@@ -70,16 +69,18 @@ class Link {
     if (extra_ns || jitter_ns || bytes_per_s != usual_bytes_per_s_) delayed += size;
     free_ns_ = std::max(now, free_ns_) + size * NANOS / bytes_per_s;
     int64_t at = std::max(free_ns_ + later + latency(), earliest);
-    char text[256];
-    std::snprintf(text, sizeof text, "%s>%s #%lld %s %lld %08x +%lld ns", source.c_str(),
-                  sink.c_str(), static_cast<long long>(connection), kind,
-                  static_cast<long long>(size), checksum, static_cast<long long>(at - now));
-    trace_.add(now, text);
+    line_.assign(source.c_str()).append(">").append(sink.c_str()).append(" #");
+    append_number(line_, connection);
+    append_number(line_.append(" ").append(kind).append(" "), size);
+    append_number(line_.append(" "), checksum, 8, 16);
+    append_number(line_.append(" +"), at - now);
+    trace_.add(now, line_.append(" ns"));
     return at;
   }
 
  private:
   TraceText& trace_;  // which lives longer
+  std::string line_;  // of the trace; kept for its memory
   bool local_;
   nb::object draw_;
   int64_t low_ns_, high_ns_, slow_per_1024_, usual_bytes_per_s_;

@@ -3,8 +3,8 @@
 
 #include <nanobind/nanobind.h>
 
+#include <charconv>
 #include <cstdint>
-#include <cstdio>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -14,6 +14,15 @@
 namespace harness {
 
 namespace nb = nanobind;
+
+// Append a number, with zeros before it up to a width. snprintf takes several times as long.
+inline void append_number(std::string& text, int64_t number, size_t width = 0, int base = 10) {
+  char digits[24];
+  char* end = std::to_chars(digits, digits + sizeof digits, number, base).ptr;
+  auto length = static_cast<size_t>(end - digits);
+  if (length < width) text.append(width - length, '0');
+  text.append(digits, length);
+}
 
 class TraceText {
  public:
@@ -26,11 +35,10 @@ class TraceText {
   void add(int64_t now, std::string_view what) {
     if (sealed) return;
     int64_t passed = now - START_NS;
-    char time[32];
-    int length =
-        std::snprintf(time, sizeof time, "%lld.%09lld ", static_cast<long long>(passed / NANOS),
-                      static_cast<long long>(passed % NANOS));
-    text_.append(time, static_cast<size_t>(length)).append(what).push_back('\n');
+    append_number(text_, passed / NANOS);
+    text_.push_back('.');
+    append_number(text_, passed % NANOS, 9);
+    text_.append(" ").append(what).push_back('\n');
     count++;
     if (text_.size() >= PIECE_BYTES) flush();
   }

@@ -3,6 +3,9 @@
 One move is soon over, and clients and other faults would seldom meet it. So the slots go there and
 back until the fault is healed. What counts as an effect is that they have changed their owner: a
 move that the shards take back is measured, but shows nothing.
+
+Few of the 16384 slots have keys. So the range that is drawn is aimed: it gets some that have, and
+if it can, it begins and ends with one, as that is where a range is read wrongly.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skip
 from harness.nemesis.system import System
 from harness.points import sometimes
 from harness.targets import MovesSlots, Target
-from harness.topology import SLOTS
+from harness.topology import SLOTS, slot_of
 
 LOOK_S = 0.05
 ENDS_NS = 10**9
@@ -29,8 +32,9 @@ AT_LEAST, AT_MOST = SLOTS // 8, 2 * SLOTS // 3  # up to all slots of a shard
 
 
 class SlotsArguments(TypedDict):
-    """Which slots move where. `slot`: one of them; `count`: as many as its shard has around it, at
-    most; `to`: which of the other shards, in their order, gets them."""
+    """Which slots move where. `slot`: one of them, unless none near it has keys; `count`: as many
+    as its shard has around it, at most; `to`: which of the other shards, in their order, gets
+    them."""
 
     slot: Annotated[int, Meta(ge=0, lt=SLOTS)]
     count: Annotated[int, Meta(ge=1, le=SLOTS)]
@@ -71,6 +75,11 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
     """Return the move that arguments denote now. `to`: the shard that gets the slots, instead of
     the one in the arguments. Raises `Skipped`."""
     slot, half = arguments["slot"], arguments["count"] // 2
+    used = sorted({slot_of(key) for key in system.keys})
+    nearest = min(used, key=lambda each: abs(each - slot), default=slot)
+    its = system.target.topology().shards
+    if abs(nearest - slot) >= half or not any(s.serves(slot) and s.serves(nearest) for s in its):
+        slot = nearest
     # A shard that another fault has founded must be empty when that is healed.
     shards = [s for s in system.target.topology().shards if s.name not in system.borrowed]
     owner = next((shard for shard in shards if shard.serves(slot)), None)
@@ -79,6 +88,9 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
     first, last = next((a, b) for a, b in owner.slots if a <= slot <= b)
     first = max(first, slot - half)
     last = min(last, first + arguments["count"] - 1)
+    inside = [each for each in used if first <= each <= last]
+    if inside and 2 * (inside[-1] - inside[0]) > last - first:  # later keys shall move, too
+        first, last = inside[0], inside[-1]
     others = [shard.name for shard in shards if shard is not owner]
     if to is None and not others:
         raise Skipped("there is no other shard that stays")

@@ -22,6 +22,7 @@ class System(Generic[E_co, T_co]):
     by the number that `hold` returned. `down`, `paused`: processes that a fault has killed or
     paused. `wiped`: wiped processes of the log that have not been readmitted. `borrowed`: what a
     fault has changed and gives back as it was before: no other fault may change it meanwhile.
+    `keys`: those that clients have used so far.
     """
 
     env: E_co
@@ -32,6 +33,7 @@ class System(Generic[E_co, T_co]):
     paused: set[str] = field(default_factory=set)
     wiped: set[str] = field(default_factory=set)
     borrowed: set[str] = field(default_factory=set)
+    keys: dict[str, None] = field(default_factory=dict)
 
     @property
     def helpers(self) -> list[str]:

@@ -9,6 +9,9 @@ frequencies may differ. A key whose deadline passes during a look is left out of
 
 A difference counts when it is the same in `LOOKS` looks, `PAUSE_S` apart: nodes that agree have
 converged, however late somebody looked.
+
+A replica that does not hide expired keys shows them until the primary deletes them, which it also
+does when it is asked for them. So replicas are asked first, and such keys must go by themselves.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ TIMEOUT_S: Final = 10.0  # of one batch of commands
 BATCH: Final = 200
 TOLD_MAX: Final = 4  # differences of one shard that are told
 NOT_EXACT_MS: Final = 1000  # by so much deadlines may differ that are told as times to live
+SWEPT_MS: Final = 100  # after its deadline a key may well be there
 SHOWN: Final = 300  # characters of a value
 BEFORE: Final = 30  # of them before the first one that differs
 TOLD_BYTES_MAX: Final = 3000  # of all differences together, so that they fit into a line
@@ -326,10 +330,10 @@ async def _looks(
     first: _Seen | None = None
     for look in range(1, LOOKS_MAX + 1):
         seen = await _look(nodes, primary, replicas, looked)
-        first, differences = first or seen, seen.differences
+        first, differences = first or seen, seen.lingering or seen.differences
         same = same + 1 if differences == before else 1
         before = differences
-        if not differences or same >= LOOKS:
+        if not differences or same >= LOOKS or seen.lingering:
             return Compared(
                 keys=len(keys), held=first.held, primary=primary, replicas=list(replicas),
                 looks=look, differences=_told(primary, differences), count=len(differences),
@@ -358,7 +362,8 @@ class _Seen(NamedTuple):
     """What a look found. `differences`: between the primary and each replica, by (replica, key).
     `held`: how many of the keys the primary has; `groups`: and how many groups of consumers.
     `consumers`: differences in the names of consumers alone. `late`: how many copies of keys live
-    longer at replicas, as far as their version explains it, and `late_ms`, by how much at most."""
+    longer at replicas, as far as their version explains it, and `late_ms`, by how much at most.
+    `lingering`: expired keys that a replica showed until the primary was asked for them."""
 
     differences: _Differences
     held: int
@@ -366,12 +371,17 @@ class _Seen(NamedTuple):
     consumers: _Differences
     late: int
     late_ms: int
+    lingering: _Differences
 
 
 async def _look(
     nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
 ) -> _Seen:
-    at = {name: await nodes[name].held(keys) for name in (primary, *replicas)}
+    at = {name: await nodes[name].held(keys) for name in replicas}
+    lingering = await _lingering(nodes[replicas[0]], at[replicas[0]])
+    at[primary] = await nodes[primary].held(keys)
+    for name in replicas if lingering is not None else ():  # time has passed
+        at[name] = await nodes[name].held(keys)
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
     exact = all(node.exact for node in nodes.values())
     differences: _Differences = {}
@@ -392,7 +402,30 @@ async def _look(
                 consumers[name, key] = (_shown(one.consumers), _shown(other.consumers))
     groups = sum(len(held.consumers) for held in at[primary].values())
     held = len(at[primary])
-    return _Seen(differences, held, groups, consumers, len(late), max(late, default=0))
+    kept = {
+        (replicas[0], key): (
+            "nothing",
+            f"{its.words(None)}, {now_ms - (its.deadline_ms or 0)} ms ago",
+        )
+        for key, its in (lingering or {}).items()
+        if key not in at[primary]
+    }
+    return _Seen(differences, held, groups, consumers, len(late), max(late, default=0), kept)
+
+
+async def _lingering(replica: _Node, held: dict[str, _Held]) -> dict[str, _Held] | None:
+    """Return the expired keys that a replica still shows when none of them has gone for `LOOKS`
+    pauses; None if it showed none that had expired for long."""
+    now_ms = await replica.time_ms() if held else 0
+    left = {key: its for key, its in held.items() if _expired(its, now_ms - SWEPT_MS)}
+    if not left:
+        return None
+    same = 0
+    while left and same < LOOKS:
+        await asyncio.sleep(PAUSE_S)
+        before, left = left, await replica.held(list(left))
+        same = same + 1 if left == before else 0
+    return left
 
 
 def _expired(held: _Held | None, now_ms: int) -> bool:

@@ -45,7 +45,7 @@ class RunContext:
         # Determined before the run begins: a simulation must not access the machine.
         self.versions = versions(type(parts.target))
         self.nemesis = Nemesis(self.faults, parts.system)
-        self.keys: dict[str, None] = {}
+        self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
         self.clients = Clients(parts, self.concern, self.keys_of)

@@ -127,10 +127,11 @@ def _draw(
             interval_ms = min(interval_ms, limit_ms * 5 // (7 * (len(chosen) + 1)))
         chance = DrawContext(rng=rng, strength_percent=strength, together=chosen)
         least_ms = max(LEAST_INTERVAL_MS, interval_ms)
-        waits = _Waits(least_ms, lasts_ms, brisk=is_paced and not shuffles)
+        rest_ms = least_ms if spec.rest_s is None else round(spec.rest_s * 1000)
+        waits = _Waits(least_ms, rest_ms, lasts_ms, brisk=is_paced and not shuffles)
         cycle, began_ms = _cycle(chosen, began_ms, waits, limit_ms, chance, system)
         planned += cycle
-        began_ms += _rest_ms(spec, system, chosen)
+        began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
             break
     with_room = {p.fault for p in planned}
@@ -140,8 +141,8 @@ def _draw(
     )
 
 
-def _rest_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
-    """Return for how long nothing happens after a cycle, beside the interval."""
+def _demotion_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
+    """Return for how long nothing happens after a cycle, beside the rest."""
     stays = spec.application is not None and isinstance(system.target, WatchedBySentinels)
     cuts = any(isinstance(fault, Partition) for fault in chosen)
     return DEMOTED_MS if stays and cuts and spec.interval_s is None else 0
@@ -153,10 +154,12 @@ def _draw_interval_ms(rng: random.Random, limit_ms: int) -> int:
 
 
 class _Waits(NamedTuple):
-    """`interval_ms`: a wait takes 0.6 to 1.4 times that. `lasts_ms`: how long all faults last at
-    least. `brisk`: the wait after a fault that only widens the next one is short."""
+    """`interval_ms`: a wait takes 0.6 to 1.4 times that; `rest_ms`: so does the first one.
+    `lasts_ms`: how long all faults last at least. `brisk`: the wait after a fault that only widens
+    the next one is short."""
 
     interval_ms: int
+    rest_ms: int
     lasts_ms: int
     brisk: bool
 
@@ -170,9 +173,9 @@ def _cycle(
     system: System[Any, Any],
 ) -> tuple[list[PlannedFault], int]:
     """Return the faults of a cycle that fit into the time limit, and its end in ms."""
-    interval_ms, lasts_ms, brisk = waits
+    interval_ms, rest_ms, lasts_ms, brisk = waits
     begun: list[tuple[int, Fault, Arguments]] = []
-    now, wait_ms = began_ms, interval_ms
+    now, wait_ms = began_ms, rest_ms
     for fault in chosen:
         now += _about(wait_ms, chance.rng)
         wait_ms = interval_ms // BRISK if brisk and fault.traits.widens else interval_ms

@@ -229,6 +229,7 @@ def make_workload(
             values=Values(spec.seed, spec.value_size),
             keys=spec.keys,
             replicas_of=replicas_of,
+            seed=spec.seed,
         )
     )
     return made

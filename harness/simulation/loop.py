@@ -32,6 +32,7 @@ from harness.native._core import START_NS, Clock, Events
 from harness.simulation.process import PROCESS, Process
 
 GROWTH: Final = 1.25  # of the program's memory, after which it is searched for garbage
+FULL_EVERY: Final = 16  # collections: one of all that a run holds takes long
 _ASYNCIO = os.path.dirname(asyncio.__file__)
 
 
@@ -117,7 +118,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.on_error: Callable[[Process, str], None] = lambda process, text: None
         self.on_system_exit: Callable[[Process, SystemExit], None] = lambda process, error: None
         self._salt = zlib.crc32(seed.encode())
-        self._numbered = 0
+        self._numbered = self._collected = 0
         self._generators: dict[int, Process | None] = {}
         self._owner = threading.get_ident()
         self._over = False
@@ -137,7 +138,9 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         return (zlib.crc32(lane.encode(), self._salt) << 20) | 1
 
     def _collect(self) -> None:
-        gc.collect()
+        """Collect the garbage of the last second, and now and then all of it."""
+        self._collected += 1
+        gc.collect(0 if self._collected % FULL_EVERY else 2)
 
     def _starve(self) -> NoReturn:
         raise Deadlock(f"deadlock: no event is pending{self.tasks_by_process()}")

@@ -163,7 +163,7 @@ class SimulatedNetwork:
             or not process.runs  # its kernel sends
             or (not end.unsent and process.busy_until <= self._events.now)
         ):
-            self._leave(end, kind, data)
+            (self._leave if end.link.cut or end.held else self._transmit)(end, kind, data)
         else:
             end.unsent += 1
             late = Callback(self._leave_late, (end, kind, data), end.context)
@@ -213,7 +213,11 @@ class SimulatedNetwork:
         if end.link.cut:
             sender.acks_held += size
             return
-        self._acknowledge(sender, self._events.now + 2 * LOOPBACK_NS, size)
+        at, acks = self._events.now + 2 * LOOPBACK_NS, sender.acks
+        if sender.paused or (acks and acks[-1][0] > at):
+            self._acknowledge(sender, at, size)
+        else:  # as for nearly every segment
+            acks.append((at, size))
 
     def _acknowledge(self, end: Transport, at: int, size: int) -> None:
         """Have an acknowledgement of `size` bytes arrive at the sender, after earlier ones."""

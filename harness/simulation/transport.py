@@ -123,7 +123,7 @@ class Transport(asyncio.Transport):
         self._reading = True
         self._closing = False
         self._eof_sent = False
-        self._writing_paused = False
+        self.paused = False  # the protocol's writing, until the peer acknowledges more
         self._socket = FakeSocket(self)
         self._info = {"sockname": addresses[0], "peername": addresses[1], "socket": self._socket}
 
@@ -164,10 +164,10 @@ class Transport(asyncio.Transport):
             return
         self._inflight += len(data)
         self.network.send(self, "data", data)
-        if self._inflight > self._high and not self._writing_paused:
+        if self._inflight > self._high and not self.paused:
             self.settle_acks()
             if self._inflight > self._high:
-                self._writing_paused = True
+                self.paused = True
                 self.protocol.pause_writing()
                 self.network.when_acknowledged(self)
 
@@ -209,11 +209,6 @@ class Transport(asyncio.Transport):
 
     # --- the kernel
 
-    @property
-    def paused(self) -> bool:
-        """Whether the protocol's writing is paused until the peer acknowledges more."""
-        return self._writing_paused
-
     def give(self, kind: Kind, data: bytes) -> None:
         """Handle a segment that has arrived; runs in the owner's context."""
         if self._closing:
@@ -225,11 +220,17 @@ class Transport(asyncio.Transport):
         elif not self._reading:
             self._unread.append((kind, data))
         elif kind == "fin":
-            if not self._guarded(self.protocol.eof_received):
-                self.close()
+            try:
+                if not self.protocol.eof_received():
+                    self.close()
+            except Exception as e:
+                self._raised(self.protocol.eof_received, e)
         else:
             self.network.consumed(self, len(data))
-            self._guarded(self.protocol.data_received, data)
+            try:
+                self.protocol.data_received(data)
+            except Exception as e:
+                self._raised(self.protocol.data_received, e)
 
     def fail(self, error: OSError) -> None:
         """End the connection with an error, unless it is closing."""
@@ -245,26 +246,21 @@ class Transport(asyncio.Transport):
     def resume_writing_data(self) -> None:
         """Resume the protocol's writing if enough was acknowledged; runs in the owner's context."""
         self.settle_acks()
-        if self._writing_paused and not self._closing and self._inflight <= self._low:
-            self._writing_paused = False
+        if self.paused and not self._closing and self._inflight <= self._low:
+            self.paused = False
             self.protocol.resume_writing()
 
-    def _guarded(self, call: Callable[..., Any], *args: Any) -> Any:
-        """Call the protocol; as in asyncio, an error is reported and aborts the connection."""
-        try:
-            return call(*args)
-        except Exception as e:
-            loop = self.network.loop
-            loop.call_exception_handler(
-                {
-                    "message": f"{call.__qualname__} failed",
-                    "exception": e,
-                    "transport": self,
-                    "protocol": self.protocol,
-                }
-            )
-            self.abort()
-            return True
+    def _raised(self, call: Callable[..., Any], error: Exception) -> None:
+        """Report an error of the protocol and abort the connection, as asyncio does."""
+        self.network.loop.call_exception_handler(
+            {
+                "message": f"{call.__qualname__} failed",
+                "exception": error,
+                "transport": self,
+                "protocol": self.protocol,
+            }
+        )
+        self.abort()
 
     def _end(self, error: OSError | None) -> None:
         self._closing = True

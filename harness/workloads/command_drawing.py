@@ -6,9 +6,11 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Hashable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from harness.history.columns import freeze
+from harness.registry import load
 from harness.workloads.command_arguments import (
     ADDING,
     CONSUMERS,
@@ -30,6 +32,7 @@ OTHER_TYPE, ABSENT, TOO_FEW, TOO_MANY, NONSENSE = WAYS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
 )  # fmt: skip
 SPOILS: Final = 4
+A_KEY: Final = "a key"
 TRIES: Final = 8  # at commands of one name, until one has an effect
 ADDING_PERCENT: Final = 30  # of the writes
 FILLING_PERCENT: Final = 80  # of the writes for which nothing is there: one that adds it instead
@@ -119,7 +122,6 @@ class Drawer:
         self._commands = {
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
         }
-        self._understood: dict[Hashable, bool] = {}
         by_name = {name_of(c): c for c in commands}
         self._adding = [by_name[name] for name in ADDING if name in by_name] or commands
 
@@ -154,11 +156,8 @@ class Drawer:
     def _understands(self, words: Sequence[Word], names: Sequence[str]) -> bool:
         """Return whether the model does. It tries many values, but which keys are named is all the
         same."""
-        shape = freeze([names[0] if word in names else word for word in words])
-        known = self._understood.get(shape)
-        if known is None:
-            known = self._understood[shape] = self._model.understands(words, names)
-        return known
+        shape = freeze([A_KEY if word in names else word for word in words])
+        return _is_understood(self._model.version, shape)
 
     def _effective(
         self, command: Documented, rng: random.Random, there: Situation, kind: str | None = None
@@ -263,6 +262,11 @@ class Drawer:
         held: Contents | None = self._model.contents(known, key, time_ms)
         name, *more = CHANGE["string" if held is None else held.kind]
         return [name, key, *more]
+
+
+@lru_cache(20_000)  # over all runs of a hunt
+def _is_understood(version: Hashable, words: Sequence[Word]) -> bool:
+    return bool(load("harness.models", "redis")(version).understands(words, (A_KEY,)))
 
 
 def name_of(command: Documented) -> str:

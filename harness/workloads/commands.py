@@ -7,13 +7,11 @@ keys of one slot, and every reply checked for linearizability.
 
 from __future__ import annotations
 
-import asyncio
 import random
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-import redis.exceptions as rx
 from msgspec.structs import replace
 
 from harness.checkers.claims.commands import (
@@ -29,10 +27,8 @@ from harness.clients import (
     RedisConnection,
     WrongReply,
     error_code,
-    replies,
     with_roles,
 )
-from harness.errors import UsageError
 from harness.generators import (
     AnyOf,
     Context,
@@ -47,12 +43,11 @@ from harness.generators import (
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.registry import load
 from harness.targets import Disturbance
 from harness.workloads.base import WorkloadOptions, log_claims, try_again
 from harness.workloads.command_arguments import HOMES, STRINGS, chance, pick
-from harness.workloads.command_docs import read_docs, with_own_subcommands
 from harness.workloads.command_drawing import LONG_TIMES, NO_COUNTS, SOON, Counts, Drawer
+from harness.workloads.command_server import ask_server, loop_ms, model_of, plain_reply
 from harness.workloads.command_watching import ROUTING, draw_watched, send_watched
 
 GROUP = 4  # workers per group of keys
@@ -195,36 +190,18 @@ class CommandsWorkload:
         self._options = options
         self._used: dict[int, None] = {}
         self._known: dict[int, Any] = {}  # the last state of each group
-        self._models = load("harness.models", "redis")
-        self._model = self._models.of(options.server)
+        self._model = model_of(options.server)
         self._ahead_ms = 0.0  # of the server's clock, from the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
         self._spreads = False
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        version = await _version(connection)
-        self._model = self._models.of(version)
-        if self._model.is_too_old:
-            raise UsageError(f"--workload commands knows Redis from 6.2 on, not {version}")
+        self._model, every, clustered, self._ahead_ms = await ask_server(connection, self.name)
         # Where slots move, a cluster's scripts may not find keys that they don't declare.
-        clustered = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
         if clustered and "fenced" not in self._options.promises:
             self._scripts_percent = 0
         self._spreads = not clustered
-        self._ahead_ms = await _clock_ms(connection) - _loop_ms()
-        try:
-            info = await connection.call("COMMAND")
-        except rx.ResponseError as e:
-            raise UsageError(f"--workload commands needs the command COMMAND: {e}") from e
-        try:
-            docs = await connection.call("COMMAND", "DOCS")
-        except rx.ResponseError:  # before Redis 7.0
-            docs, own = self._model.documented()
-            info = with_own_subcommands(info, own)
-        every = read_docs(docs, info)
-        if {c.writes for c in every} != {False, True}:
-            raise UsageError("--workload commands: COMMAND lists no commands on keys")
         self._drawer = Drawer(self._model, every)
         self._of_expiring = Drawer(self._model, [c for c in every if c.words[0] not in MOVING])
         self._of_fields = Drawer(
@@ -237,7 +214,7 @@ class CommandsWorkload:
 
     def time_ms(self) -> int:
         """Return the server's time, in Unix milliseconds, as far as it is known."""
-        return int(self._ahead_ms + _loop_ms())
+        return int(self._ahead_ms + loop_ms())
 
     # --- what `Commands` asks
 
@@ -414,7 +391,7 @@ class CommandsWorkload:
             wrote = op.f == "write" and words[0] != CACHING
             wrote = wrote or (op.f == "script" and words[1] == COPY and reply != NOTHING)
         try:
-            seen = [words, self._model.reply_to(op.f, words, _plain(reply))]
+            seen = [words, self._model.reply_to(op.f, words, plain_reply(reply))]
         except (ValueError, TypeError, LookupError) as e:
             raise WrongReply(words[0], reply, "another shape of reply") from e
         if times:
@@ -450,34 +427,3 @@ def _expire(group: int) -> bool:
 def kind_of(words: Sequence[Any], *, reads: bool) -> str:
     """Return the kind of operation that a command is. `reads`: COMMAND says that it only reads."""
     return "read" if reads and words[0] != CACHING else "write"
-
-
-async def _version(connection: RedisConnection) -> str:
-    """Return the name and the version of a server; empty if it does not say."""
-    try:
-        info = str(await connection.call("INFO", "server"))
-    except rx.ResponseError:
-        return ""
-    for name in ("valkey", "redis"):
-        for line in info.splitlines():
-            if line.startswith(f"{name}_version:"):
-                return f"{name} {line.partition(':')[2].strip()}"
-    return ""
-
-
-async def _clock_ms(connection: RedisConnection) -> float:
-    seconds, micros = replies.array("TIME", await connection.call("TIME"), length=2)
-    return int(seconds) * 1000 + int(micros) / 1000
-
-
-def _loop_ms() -> float:
-    return asyncio.get_running_loop().time() * 1000
-
-
-def _plain(reply: Any) -> Any:
-    """Return the reply with all errors, nested ones too, as the model represents them."""
-    if isinstance(reply, Exception):
-        return {"error": error_code(reply)}
-    if isinstance(reply, list):
-        return [_plain(each) for each in reply]
-    return reply

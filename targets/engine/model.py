@@ -434,7 +434,7 @@ class CommandModel:
         """Return the state after SPOP or SRANDMEMBER. The reply tells which members were chosen;
         without one, all that may have been are considered."""
         (name, key, *counts), seen, *times = value
-        expected = self._answer(state, value[0], times)
+        expected = self.answer(state, value[0], times)
         if expected in (None, ()) or is_error(expected):  # nothing was chosen
             return state if not known or seen == expected else INCONSISTENT
         stored = next(item.value for item in state if item.key == key.encode()).value
@@ -477,7 +477,7 @@ class CommandModel:
         in_order = any(word.upper() in (b"ASC", b"DESC") for word in command)
         return near[0] == near[1] if in_order else sorted(near[0]) == sorted(near[1])
 
-    def _answer(self, state: Any, words: Sequence[Any], times: Sequence[Any]) -> Any:
+    def answer(self, state: Any, words: Sequence[Any], times: Sequence[Any]) -> Any:
         """Return the reply to a command in a state."""
         command = _encoded(words)
         time_ms = times[0] if times else TIME_MS

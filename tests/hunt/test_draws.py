@@ -53,8 +53,24 @@ def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path)
 
 
 def test_every_workload_meets_strong_faults_first() -> None:
-    pairs = {(spec.workload, spec.nemesis) for spec in drawn("memorydb", 2 * len(WORKLOADS))}
-    assert pairs == {(w, fault) for w in WORKLOADS for fault in ("cut-and-kill", "move-slots")}
+    pairs = [(spec.workload, spec.nemesis) for spec in drawn("memorydb", 60)]
+    assert set(pairs[: len(WORKLOADS)]) == {(w, "cut-and-kill") for w in WORKLOADS}
+    suited = {
+        (w, trial.nemesis) for trial in hunting_of("memorydb").trials for w in trial.workloads
+    }
+    assert suited <= set(pairs)
+
+
+def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
+    bounded = [spec for spec in drawn("memorydb", MANY) if spec.max_unavailable_s is not None]
+    trials = [trial for trial in hunting_of("memorydb").trials if trial.bounds]
+    assert len(bounded) > len(trials)
+    assert {spec.nemesis for spec in bounded} == {trial.nemesis for trial in trials}
+    assert {(spec.nodes, spec.timeout_s, len(spec.options)) for spec in bounded} == {
+        (None, None, 3)
+    }
+    for given in ({"nodes": 2}, {"workload": "queue"}, {"environment": "local"}):
+        assert all(spec.max_unavailable_s is None for spec in drawn("memorydb", 60, **given))
 
 
 def test_simulated_runs_are_short() -> None:

@@ -103,9 +103,9 @@ class UnlikeTheModel:
             words, seen = p.value[1][:2]
             findings.add(
                 UNLIKE,
-                f"{process_of(p)} sent {_told(words)}, and the reply{at_node(p)} at {ended(p)} "
-                f"was {_shown(seen)}, which no state explains",
-                [(p, _told(words))],
+                f"{process_of(p)} sent {told(words)}, and the reply{at_node(p)} at {ended(p)} "
+                f"was {shown(seen)}, which no state explains",
+                [(p, told(words))],
             )
         if findings:
             verdict = findings.verdict({})
@@ -177,9 +177,9 @@ def unlike_the_model(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
     return found
 
 
-def _told(words: Any) -> str:
+def told(words: Any) -> str:
     """Return a command as people read it; of bytes that are given by rule, the rule."""
-    return " ".join(word if isinstance(word, str) else _told(map(repr, word)) for word in words)
+    return " ".join(word if isinstance(word, str) else told(map(repr, word)) for word in words)
 
 
 def error_in(seen: Any) -> str | None:
@@ -191,7 +191,8 @@ def error_in(seen: Any) -> str | None:
     return None
 
 
-def _shown(seen: Any) -> str:
+def shown(seen: Any) -> str:
+    """Return a reply as people read it."""
     if error := error_in(seen):
         return f"the error {error}"
     return "nil" if seen is None else str(seen)[:80]

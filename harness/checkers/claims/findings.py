@@ -132,9 +132,10 @@ class Findings:
         sentence: str,
         involved: Iterable[tuple[Pair, str]],
         lost: Iterable[Pair] = (),
+        more: Iterable[Row] = (),
     ) -> None:
         """Add a violation. `involved`: its operations, each with what it did; `lost`: acknowledged
-        writes that are gone."""
+        writes that are gone; `more`: rows of what happened within an operation."""
         if kind in self._without:
             return
         self.counts[kind] += 1
@@ -145,7 +146,9 @@ class Findings:
             shows = gone or [pair.invoke.index for pair, _ in involved]
             self._others.setdefault(kind, []).extend(shows[-1:])
             return
-        rows = self._surroundings.rows(list(involved))
+        rows = sorted(
+            [*self._surroundings.rows(list(involved)), *more], key=lambda row: row.begin_s
+        )
         self.told.append(Finding(kind=kind, sentence=sentence, rows=rows))
 
     def verdict(self, evidence: dict[str, Any], context: str = "") -> Verdict:

@@ -1,42 +1,70 @@
-"""How `harness selftest` hunts the bugs of the reference."""
+"""How the bugs of the reference are hunted."""
 
 from __future__ import annotations
 
 from harness.targets import Hunting, Pace, Trial
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
+OFTEN = {"snapshots": "15"}
+# Long leases without a margin for clocks: one that lasts a little too long overlaps with the next.
+TIGHT = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
+LONG = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}  # cycles that outlast these
+# One fault after the other, each before the log has got over the last one.
+RELAY = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
+ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
+# Faults that last for longer than the shard may stand still. With one that nodes do not notice,
+# replicas go on, too.
+LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 7.0, "rate": 40.0}
+GOES_ON = {"max_unavailable_s": 1.6}
+ALL_GO_ON = {**GOES_ON, "write_concern": "wait=2"}
+
+DIALOGUES, REGISTER, COUNTER = ("dialogues",), ("register",), ("counter",)
+BOTH = (*DIALOGUES, *REGISTER)
 
 HUNTING = Hunting(
     # Reads of registers show most, and reads of several at once show what those of one can't.
-    workloads=("register", "list-append", "rw-register", "set", "queue", "lock", "replica-reads",
-               "counter", "ttl", "wait", "keyspace"),
+    workloads=("register", "dialogues", "list-append", "rw-register", "set", "queue", "lock",
+               "replica-reads", "counter", "ttl", "wait", "keyspace"),
     trials=(
         Trial(nemesis="cut-and-kill"),
-        Trial(nemesis="move-slots", nodes=4, options=TWO),
+        # Commits take long, so that what is shown before one is seen.
+        Trial(nemesis="slow-disk", workloads=DIALOGUES * 2, paced=ALWAYS),
+        # The primary stays, and in the end holds all that is not in the log.
+        Trial(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
+        Trial(nemesis="move-slots", nodes=4, options=TWO, workloads=(*BOTH, "messages", "queue")),
         # A primary loses its place while clients use it.
-        Trial(nemesis="partition-log"),
-        Trial(nemesis="partition-acks"),
-        Trial(nemesis="slow,partition-one-way"),
-        Trial(nemesis="clock-jump,partition-log"),
-        Trial(nemesis="pause-and-kill"),
-        Trial(nemesis="pause"),
-        Trial(nemesis="ambush,failover"),
-        # A replica falls behind.
-        Trial(nemesis="partition-one"),
-        Trial(nemesis="restart"),
-        Trial(nemesis="damage-snapshot"),
+        Trial(nemesis="partition-log", workloads=(*BOTH, "messages")),
+        Trial(nemesis="partition-log", options=TIGHT, workloads=REGISTER, paced=LONG),
+        Trial(nemesis="partition-acks", workloads=REGISTER),
+        Trial(nemesis="slow,partition-one-way", options=TIGHT, workloads=REGISTER, paced=LONG),
+        Trial(nemesis="clock-jump,partition-log", workloads=("ttl", "register")),
+        Trial(nemesis="pause-and-kill", workloads=REGISTER),
+        Trial(nemesis="pause", workloads=REGISTER),
+        Trial(nemesis="ambush,failover", workloads=(*REGISTER, *DIALOGUES), paced=RELAY),
+        # A replica falls behind, or begins anew.
+        Trial(nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")),
+        Trial(nemesis="restart", options=OFTEN, workloads=("replica-reads", "ttl"), paced=RELAY),
+        Trial(nemesis="damage-snapshot", workloads=("ttl",)),
         # The log gets another leader, which may lack something.
-        Trial(nemesis="split-and-kill"),
-        Trial(nemesis="slow-disk,power-all"),
+        Trial(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
+        Trial(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
+        Trial(nemesis="split-and-kill", workloads=REGISTER),
+        Trial(nemesis="slow-disk,power-all", options=OFTEN, workloads=REGISTER),
         Trial(nemesis="partition-azs,power-all"),
+        Trial(nemesis="damage", workloads=REGISTER),
+        # What is tolerated does not stop the shard for long.
+        Trial(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
+        Trial(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
+        Trial(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
         # A move of slots is disturbed.
-        Trial(nemesis="move-and-kill", nodes=4, options=TWO),
-        Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO),
+        Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
+        Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
+        Trial(nemesis="move-slots,restart", nodes=4, options=TWO | OFTEN, workloads=("ttl",)),
+        Trial(nemesis="slow-disk,move-slots", nodes=4, options=TWO, workloads=("list-append",)),
         Trial(nemesis="move-slots,membership", nodes=6, options=THREE),
-        Trial(nemesis="move-slots,partition-log", nodes=4, options=TWO),
-        Trial(nemesis="ambush,move-slots", nodes=4, options=TWO),
+        Trial(nemesis="move-slots,partition-log", nodes=4, options=TWO, workloads=REGISTER),
+        Trial(nemesis="ambush,move-slots", nodes=4, options=TWO, workloads=REGISTER),
     ),
-    first=2,
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     pace=Pace(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # Not `max-record-bytes`: the model behind `commands` does not know who is refused for it.

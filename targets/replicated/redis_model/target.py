@@ -62,7 +62,8 @@ class RedisModel(OperatorFailover):
             "min-replicas-max-lag": ("1", "10"),
             "repl-ping-replica-period": ("0.1", "3"),
         },
-        lacks=frozenset({"commands", "messages"}),  # it has neither COMMAND nor SUBSCRIBE
+        # It has neither COMMAND nor SUBSCRIBE.
+        lacks=frozenset({"commands", "dialogues", "messages"}),
         weaknesses=(
             Weakness(faults=frozenset({"failover"}), keeps=KEPT),
             Weakness(faults=ENDS, keeps=KEPT, unless={"appendonly": "yes"}),

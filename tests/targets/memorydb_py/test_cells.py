@@ -21,7 +21,7 @@ from harness.spec import Spec
 
 WORKLOADS = ("register", "wait", "replica-reads", "set", "counter", "rw-register",
              "list-append", "bank", "queue", "lock", "ttl", "commands",
-             "messages")  # fmt: skip
+             "messages", "dialogues")  # fmt: skip
 NEMESES = ("partition", "kill", "pause", "failover", "all")
 # Shorter leases than the defaults, for more elections.
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}

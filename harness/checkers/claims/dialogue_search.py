@@ -1,0 +1,246 @@
+"""Searches an order of the actions of a dialogue in which one server gives their replies.
+
+It is the search of Wing and Gong, with times in place of an order of calls: each action gets a
+moment between its call and its reply, and no earlier one than the action before. That lets the
+claim say more than linearizability. If a write can't be durable sooner than 40 ms after it was
+sent, it gets no earlier moment, and a reply that shows it after 2 ms has no place. So what a server
+shows too early is found without a failure that loses it.
+
+That is sound for a server that makes writes durable in the order of their execution, and holds a
+reply until all that it shows is: each write has the moment of its commit.
+
+A dialogue is short and mostly sequential, so a plain search with a memory of states is enough.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.claims.commands import error_in
+from harness.checkers.claims.dialogue_actions import FLUSHES, UNKNOWN, Action
+from harness.models.base import INCONSISTENT
+
+BUDGET: Final = 20_000  # states
+FOREVER: Final = 1 << 60
+FAST_CLOCK: Final = 0.7  # of its time-out a command waits at least, by any clock
+CLEAN, MAYBE, TOUCHED = range(3)  # whether a watched key was changed
+# Redis does not take what these do to a key for a change of it.
+_UNNOTICED: Final = ("XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "XGROUP", "XSETID")
+_BLOCKING: Final = ("BLPOP", "BRPOP", "BLMOVE", "BZPOPMIN", "BZPOPMAX")
+
+
+class Circumstances(NamedTuple):
+    """`began_ms`: the servers' time at 0 µs. `durable`: returns the earliest time at which a write
+    is durable that was sent at a time. `is_calm`: no fault may have made a transaction fail, or
+    kept a client from its element. `several`: there are shards, which FLUSHALL does not reach."""
+
+    began_ms: int
+    durable: Callable[[int], int]
+    is_calm: bool
+    several: bool
+
+
+class Guard(NamedTuple):
+    """What a line watches, and whether it was changed."""
+
+    keys: frozenset[bytes] = frozenset()
+    state: int = CLEAN
+
+
+class Place(NamedTuple):
+    """A state of the search. `done`: by line, how many of its actions are. `data`: of the model."""
+
+    done: tuple[int, ...]
+    data: Any
+    guards: tuple[Guard, ...]
+
+
+class TooHard(Exception):
+    """The budget is spent."""
+
+
+class Search:
+    """`expected`: by step, replies that the model gave in the place of the one that was heard."""
+
+    def __init__(
+        self, model: Any, lines: Sequence[Sequence[Action]], others: Sequence[Action],
+        circumstances: Circumstances,
+    ) -> None:  # fmt: skip
+        """`others`: flushes of other dialogues, each of which may have reached this shard."""
+        self.expected: dict[int, dict[Any, None]] = {}
+        self._model = model
+        self._own = len(lines)
+        self._lines = [*lines, *([action] for action in others)]
+        self._at = circumstances
+
+    def succeeds(self) -> bool:
+        """Return whether there is an order. Raises `TooHard`."""
+        count = len(self._lines)
+        stack = [(Place((0,) * count, self._model.init(), (Guard(),) * count), -FOREVER)]
+        reached: dict[Place, int] = {}  # the earliest moment at which each was
+        while stack:
+            place, moment = stack.pop()
+            if reached.get(place, FOREVER) <= moment:
+                continue
+            reached[place] = moment
+            if len(reached) > BUDGET:
+                raise TooHard
+            ahead = [
+                (line, its[done])
+                for line, (its, done) in enumerate(zip(self._lines, place.done, strict=True))
+                if done < len(its)
+            ]
+            due = [a.answered for line, a in ahead if line < self._own and a.answered is not None]
+            if not due:
+                return True
+            # What was answered first is tried first, so it is the last on the stack.
+            for line, action in sorted(ahead, key=lambda each: -(each[1].answered or FOREVER)):
+                latest = min(*due, FOREVER if action.answered is None else action.answered)
+                if action.sent <= latest or action.is_late:
+                    steps = self._steps(place, moment, line, action)
+                    stack += [(after, at) for after, at in steps if at <= latest]
+        return False
+
+    def _steps(
+        self, place: Place, moment: int, line: int, action: Action
+    ) -> Iterator[tuple[Place, int]]:
+        """Yield what may follow an action, each with the earliest moment that it can have."""
+        done = (*place.done[:line], place.done[line] + 1, *place.done[line + 1 :])
+        place = place._replace(done=done)
+        if action.answered is None and line < self._own:
+            yield place, moment
+        moment = moment if action.is_late else max(moment, action.sent)
+        if action.kind == "do" and action.flushes and self._at.several:
+            yield place, moment
+        for before, at in self._expiries(place, moment, self._named(place, line, action), action):
+            guard = before.guards[line]
+            if action.kind == "watch":
+                keys = guard.keys | {key.encode() for key in action.commands}
+                yield _guarded(before, line, guard._replace(keys=keys)), at
+            elif action.kind in ("unwatch", "doubt"):
+                yield _guarded(before, line, Guard(state=action.kind == "doubt")), at
+            elif action.kind == "nil":
+                if guard.state != CLEAN or (guard.keys and not self._at.is_calm):
+                    yield _guarded(before, line, Guard()), at
+                else:
+                    self._expect(action, "the replies of its commands")
+            elif action.kind == "do":
+                yield from self._executed(before, at, action)
+            elif guard.state != TOUCHED or action.answered is None:
+                yield from self._executed(_guarded(before, line, Guard()), at, action)
+            else:
+                self._expect(action, "nil, as a watched key was changed")
+
+    def _expect(self, action: Action, reply: Any) -> None:
+        self.expected.setdefault(action.step, {})[reply] = None
+
+    # --- keys that expire
+
+    def _named(self, place: Place, line: int, action: Action) -> set[bytes]:
+        """Return the keys on which the reply of an action depends."""
+        if action.kind == "watch":
+            return {key.encode() for key in action.commands}
+        keys = {key.encode() for words in action.commands for key in self._model.keys_of(words)}
+        return keys | place.guards[line].keys if action.kind in ("exec", "nil") else keys
+
+    def _expiries(
+        self, place: Place, moment: int, keys: set[bytes], action: Action
+    ) -> list[tuple[Place, int]]:
+        """Return the places in which some of these keys have expired before an action. An expiry is
+        a write like others."""
+        found = [(place, moment)]
+        for item in place.data:
+            if item.deadline is None or item.key not in keys:
+                continue
+            earliest, latest = ((ms - self._at.began_ms) * 1000 for ms in item.deadline)
+            if action.answered is not None and earliest > action.answered:
+                continue
+            expired = [
+                (
+                    _changed(before, tuple(i for i in before.data if i is not item), {item.key}),
+                    max(at, self._at.durable(earliest)),
+                )
+                for before, at in found
+            ]
+            found = expired if latest < action.sent and not action.is_late else expired + found
+        return found
+
+    # --- commands
+
+    def _executed(self, place: Place, moment: int, action: Action) -> Iterator[tuple[Place, int]]:
+        places = [place]
+        for words, reply in zip(action.commands, action.replies, strict=True):
+            places = [after for each in places for after in self._one(each, action, words, reply)]
+            waits = _waits_us(words) if action.kind == "do" and reply is None else None
+            if waits is not None and self._at.is_calm:
+                moment = max(moment, action.sent + round(waits * FAST_CLOCK))
+        for after in places:
+            wrote = after.data != place.data
+            yield after, max(moment, self._at.durable(action.sent)) if wrote else moment
+
+    def _one(self, place: Place, action: Action, words: Any, reply: Any) -> Iterator[Place]:
+        """Yield the places after a command with a reply."""
+        model, began_ms = self._model, self._at.began_ms
+        if words[0] in FLUSHES:
+            yield _changed(place, model.init(), {item.key for item in place.data})
+            return
+        # A replica shows keys until the primary has deleted them, whatever the time is.
+        called = began_ms - model.slack_ms if action.is_late else began_ms + action.sent // 1000
+        returned = None if action.answered is None else began_ms + action.answered // 1000 + 2
+        known = reply != UNKNOWN and (model.is_engine or model.could_answer(words, reply))
+        fits = False
+        for variant in _variants(words, reply) if action.kind == "do" else [words]:
+            value = variant, reply if known else None, called, returned
+            after = model.step(place.data, "write", value, known)
+            for data in () if after is INCONSISTENT else getattr(after, "states", [after]):
+                fits = True
+                yield self._written(place, data, words)
+        if fits:
+            return
+        expected = model.answer(place.data, words, (called,))
+        if reply is None and _waits_us(words) is not None and error_in(expected):
+            yield place  # the key got another type while the command waited
+        else:
+            self._expect(action, (words, expected))
+
+    def _written(self, place: Place, data: Any, words: Any) -> Place:
+        """Return the place after a command. One that may write may count as a change for those who
+        watch its keys, also if all is as it was."""
+        changed = (
+            {item.key for item in set(place.data) ^ set(data)} if data != place.data else set()
+        )
+        if not self._model.reads("read", (words,)):
+            named = {key.encode() for key in self._model.keys_of(words)}
+            place = _changed(place, data, named | changed, MAYBE)
+        return _changed(place, data, set() if words[0] in _UNNOTICED else changed)
+
+
+def _guarded(place: Place, line: int, guard: Guard) -> Place:
+    return place._replace(guards=(*place.guards[:line], guard, *place.guards[line + 1 :]))
+
+
+def _changed(place: Place, data: Any, keys: set[bytes], state: int = TOUCHED) -> Place:
+    """Return a place with other data, and tell those who watch some keys."""
+    guards = tuple(
+        guard._replace(state=state) if guard.state < state and guard.keys & keys else guard
+        for guard in place.guards
+    )
+    return Place(place.done, data, guards)
+
+
+def _waits_us(words: Any) -> float | None:
+    """Return for how long a command blocks at most; None if it does not."""
+    if words[0] in _BLOCKING:
+        return float(words[-1]) * 1e6
+    return int(words[2]) * 1e3 if words[:2] == ("XREAD", "BLOCK") else None
+
+
+def _variants(words: Any, reply: Any) -> list[Any]:
+    """Return the commands that one may have amounted to. One that has waited for several keys is
+    served from the one that was written first, not from the first that it names."""
+    if words[0] in _BLOCKING and isinstance(reply, tuple) and reply[0] in words[2:-1]:
+        return [(words[0], reply[0], words[-1])]
+    if words[0] in _BLOCKING and words[0] != "BLMOVE" and reply == UNKNOWN:
+        return [(words[0], key, words[-1]) for key in words[1:-1]]
+    return [words]

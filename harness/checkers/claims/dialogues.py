@@ -1,0 +1,220 @@
+"""Dialogues: each is judged by itself, as nobody else uses its keys."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from harness.checkers.claims.commands import shown, told
+from harness.checkers.claims.dialogue_actions import (
+    FLUSHES,
+    UNKNOWN,
+    Action,
+    Impossible,
+    actions_of,
+)
+from harness.checkers.claims.dialogue_search import Circumstances, Search, TooHard
+from harness.checkers.claims.durable import SlowSyncs
+from harness.checkers.claims.expiry import ClockErrors
+from harness.checkers.claims.findings import Findings, Row, seconds
+from harness.checkers.claims.promotions import terms_of_primaries
+from harness.checkers.verdict import UNKNOWN as UNDECIDED
+from harness.checkers.verdict import Verdict
+from harness.history.dialogues import Heard, Step, steps_of, transcript_of
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+
+WRONG: Final = "replies contradict what was said before in a dialogue"
+EARLY: Final = "replies show a write before it can be durable"
+HARD_PERCENT: Final = 5  # of the dialogues may be too hard for the search
+
+Flush = tuple[int, int, int | None]  # by which operation; when it was sent, and answered, in ns
+
+
+class ExplainedDialogues:
+    """The claim that one server could have given the replies of each dialogue. `logged`: it
+    promises that what it shows is durable."""
+
+    def __init__(self, model: Any, *, logged: bool) -> None:
+        self._model = model
+        self._logged = logged
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        self._model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
+        syncs, findings = SlowSyncs(recorded), Findings(recorded)
+        calm_until = _calm_until(recorded, syncs)
+        flushes = [flush for pair in recorded.pairs for flush in _flushes(pair)]
+        judged = hard = replies = 0
+        for pair in recorded.pairs:
+            if pair.type != "ok" or pair.value[1].get("demoted"):
+                continue
+            dialogue = _Dialogue(
+                self._model, pair, flushes, syncs if self._logged else None, calm_until
+            )
+            try:
+                dialogue.judge(findings)
+            except TooHard:
+                hard += 1
+                continue
+            judged += 1
+            replies += len(dialogue.answered)
+        evidence = {"dialogues": judged, "replies": replies, "undecided": hard}
+        if findings:
+            return findings.verdict(evidence)
+        if not judged or hard * 100 > (judged + hard) * HARD_PERCENT:
+            why = f"{hard} dialogues had too many orders" if hard else "no dialogue could be judged"
+            return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
+        why = f"one server could have given the {replies} replies of {judged} dialogues"
+        why += f"; {hard} more had too many orders" if hard else ""
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
+    """Return when the first fault began that does more than to slow down disks, or a primary was
+    last known to be the first of its shard."""
+    times = [b.time for b, _ in recorded.events.faults() if b.what.number not in syncs.faults]
+    first: dict[str, str] = {}
+    for _, shard, node in terms_of_primaries(recorded):
+        if node is not None and first.setdefault(shard, node) != node and not times:
+            return 0  # nobody knows what had preceded that
+    return min(times, default=recorded.ended_at)
+
+
+def _flushes(pair: Pair) -> Iterator[Flush]:
+    """Yield the times of a dialogue in which it may have deleted the keys of others."""
+    steps = [] if pair.type == "fail" else steps_of(pair.invoke.value)
+    places = [at for at, step in enumerate(steps) if step.commands and step.name in FLUSHES]
+    for at in places:
+        if pair.type != "ok" or pair.done is None:
+            yield pair.invoke.index, pair.invoke.time, None
+            continue
+        transcript = transcript_of(pair.value)
+        began = pair.done.time - transcript.took * 1000
+        its = transcript.heard[next(n for n in range(at, len(steps)) if not _is_queued(steps, n))]
+        if its is not None:
+            answered = None if its.answered is None else began + (its.answered + 1) * 1000
+            yield pair.invoke.index, began + (its.sent - 1) * 1000, answered
+
+
+def _is_queued(steps: Sequence[Step], at: int) -> bool:
+    """Return whether a step is between MULTI and EXEC."""
+    own = (s.name for s in reversed(steps[: at + 1]) if s.line == steps[at].line)
+    return next((name for name in own if name in ("MULTI", "EXEC", "DISCARD")), "") == "MULTI"
+
+
+class _Dialogue:
+    """One that was answered. `answered`: its steps that were, by the time of that."""
+
+    def __init__(
+        self, model: Any, pair: Pair, flushes: Sequence[Flush], syncs: SlowSyncs | None,
+        calm_until: int,
+    ) -> None:  # fmt: skip
+        """`syncs`: if what is shown must be durable."""
+        assert pair.done is not None
+        self._model = model
+        self._pair = pair
+        self._syncs = syncs
+        self._steps, self._transcript = steps_of(pair.invoke.value), transcript_of(pair.value)
+        self._began = began = pair.done.time - self._transcript.took * 1000
+        self._is_calm = pair.done.time < calm_until
+        self._flushes = [
+            Action("do", -1, (sent - began) // 1000,
+                   None if answered is None else (answered - began) // 1000 + 1,
+                   ((FLUSHES[0],),), (UNKNOWN,))
+            for by, sent, answered in flushes
+            if by != pair.invoke.index and sent <= pair.done.time
+            if answered is None or answered >= began
+        ]  # fmt: skip
+        self._heard = {at: its for at, its in enumerate(self._transcript.heard) if its is not None}
+        times = {at: its.answered for at, its in self._heard.items() if its.answered is not None}
+        self.answered = sorted(times, key=lambda at: (times[at], at))
+
+    def judge(self, findings: Findings) -> None:
+        """Add the first reply that no order explains, if there is one. Raises `TooHard`."""
+        count = len(self.answered)
+        try:
+            if self._search(count).succeeds():
+                return
+        except Impossible as e:
+            self._tell(findings, WRONG, e.step, f"; it had to be {e.expected}")
+            return
+        enough = bisect_left(range(count), True, key=lambda n: not self._search(n).succeeds())
+        at, at_any_time = self.answered[enough - 1], self._search(enough, timed=False)
+        if at_any_time.succeeds():
+            self._tell(findings, EARLY, at, self._too_early(at))
+            return
+        expected = list(at_any_time.expected.get(at, ()))[-2:]
+        words = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
+        self._tell(findings, WRONG, at, f"; expected was {', or '.join(words)}" if words else "")
+
+    def _search(self, replies: int, *, timed: bool = True) -> Search:
+        """Return the search that knows of the first so many replies. Raises `Impossible`."""
+        heard, transcript = list(self._transcript.heard), self._transcript
+        for at in self.answered[replies:]:
+            heard[at] = Heard(self._heard[at].sent)
+        circumstances = Circumstances(
+            transcript.began_ms, self._durable if timed else int, self._is_calm, transcript.several
+        )
+        lines = list(actions_of(self._steps, heard).values())
+        return Search(self._model, lines, self._flushes, circumstances)
+
+    def _durable(self, sent: int) -> int:
+        if self._syncs is None:
+            return sent
+        return max(sent, (self._syncs.durable(self._time(sent - 1)) - self._began) // 1000 - 1)
+
+    def _time(self, us: int) -> int:
+        """Return a time of the dialogue as one of the history."""
+        return self._began + us * 1000
+
+    # --- in words
+
+    def _expected(self, at: int, words: Any, reply: Any) -> str:
+        is_alone = self._said(at) == told(words)
+        return shown(reply) if is_alone else f"{shown(reply)} for {told(words)}"
+
+    def _too_early(self, at: int) -> str:
+        answered = self._heard[at].answered or 0
+        least_ms = max(self._durable(its.sent) - its.sent for its in self._heard.values()) / 1000
+        open_ones = [
+            f"{self._said(other)}, sent {(answered - its.sent) / 1000:.1f} ms before"
+            for other, its in self._heard.items()
+            if its.sent <= answered < self._durable(its.sent) and self._may_write(other)
+        ]
+        what = " or ".join(open_ones[-2:]) or "that a key has expired"
+        return f"; it shows {what}, while each sync of a disk took {least_ms:.0f} ms or more"
+
+    def _may_write(self, at: int) -> bool:
+        commands = self._steps[at].commands
+        return any(w[0] in FLUSHES or not self._model.reads("read", (w,)) for w in commands)
+
+    def _said(self, at: int) -> str:
+        step = self._steps[at]
+        commands = ", ".join(map(told, step.commands))
+        return f"a script of {commands}" if step.script else commands
+
+    def _reply(self, at: int) -> str:
+        reply = self._heard[at].reply
+        return ", ".join(map(shown, reply["of"])) if isinstance(reply, dict) else shown(reply)
+
+    def _tell(self, findings: Findings, kind: str, at: int, why: str) -> None:
+        """Add a violation, with the steps until its reply."""
+        nodes, answered = self._transcript.nodes, self._heard[at].answered or 0
+        rows = [
+            Row(
+                begin_s=self._time(its.sent) / 1e9,
+                end_s=None if its.answered is None else self._time(its.answered) / 1e9,
+                who=f"connection {self._steps[other].line} to {nodes[self._steps[other].line]}",
+                what=self._said(other),
+                outcome=UNKNOWN if its.answered is None else self._reply(other),
+            )
+            for other, its in self._heard.items()
+            if its.sent <= answered
+        ]
+        sentence = (
+            f"{nodes[self._steps[at].line]} answered {self._said(at)} with {self._reply(at)} at "
+            f"{seconds(self._time(answered))}{why}"
+        )
+        findings.add(kind, sentence, [(self._pair, f"dialogue {self._pair.value[0]}")], more=rows)

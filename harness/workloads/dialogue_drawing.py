@@ -1,0 +1,353 @@
+"""Draws dialogues: rounds in which connections prepare something, keys change, and they go on.
+
+Random commands on random connections hardly ever depend on each other. So a round has a shape, and
+the rest is drawn. Some connections watch keys, begin a transaction or block. Time may pass, also
+until another node is the primary. One connection changes keys. The others then end what they began,
+or send commands whose replies tell the state before the change from that after it, which a model
+finds out. Mostly they do so before the change is answered.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.history.columns import freeze
+from harness.history.dialogues import (
+    ANSWER,
+    ELSEWHERE,
+    KEYS,
+    MOVE,
+    PAUSE,
+    REPLICA,
+    STRANGER,
+    Step,
+    Words,
+)
+from harness.workloads.command_arguments import HOMES, chance, pick
+from harness.workloads.command_docs import Documented
+from harness.workloads.command_drawing import LONG_TIMES, SOON, Drawer
+
+# Each key is at home in every kind of data, so that commands meet keys of other types, too.
+NAMES: Final = tuple(KEYS[i] for count in HOMES.values() for i in range(count))
+# How often a dialogue is about each group of commands.
+SHARES: Final = {
+    "string": 4, "list": 3, "set": 2, "sorted-set": 3, "hash": 2, "stream": 4, "bitmap": 1,
+    "geo": 1, "hyperloglog": 1,
+}  # fmt: skip
+# LCS takes long, and PFCOUNT writes though it says that it reads. Those that block are made here.
+LEFT_OUT: Final = ("LCS", "PFCOUNT", "BL", "BR", "BZ")
+TIMED: Final = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
+TIME_MS: Final = 1_700_000_000_000  # at which the model takes all to happen
+BYTES_MAX: Final = 2400  # of the steps of the rounds, so that all fits into a line of the history
+PAYLOAD_MAX: Final = 600
+LINES: Final = ("a", "b", "c")
+LATER_LINES: Final = ("def", "ghi", "jkl")  # after each wait for another primary
+LAST_LINE: Final = "z"
+RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
+APART_MS: Final = (15, 30, 45, 60, 80)  # and to another change: one is committed before the other
+EXPIRES_MS: Final = 160  # longer than a commit takes
+PAUSES_MS: Final = (70, 70, 250, 450)
+MOVE_MS: Final = 1000
+BLOCK_MS: Final = (10, 60, 150, 400)
+CANDIDATES: Final = 3  # for a command that shows a change
+
+
+class Features(NamedTuple):
+    """What dialogues may have. `strangers`: lines to nodes that must refuse, and scripts that do
+    not declare their keys. `replicas`: reads at a replica. `flushes`: FLUSHALL. `loops`: scripts
+    that may take long, as far as a server can tell."""
+
+    strangers: bool = False
+    replicas: bool = False
+    flushes: bool = False
+    loops: bool = False
+
+
+def drawers_of(model: Any, commands: Sequence[Documented]) -> dict[str, Drawer]:
+    """Return what draws the commands of each group, together with those on any key."""
+    usable = [c for c in commands if not c.words[0].startswith(LEFT_OUT)]
+    groups = [group for group in SHARES if any(c.group == group for c in usable)]
+    return {g: Drawer(model, [c for c in usable if c.group in (g, "generic")]) for g in groups}
+
+
+class Author:
+    """Draws one dialogue. It follows the keys as they will be if nothing is refused."""
+
+    def __init__(
+        self, rng: random.Random, model: Any, drawers: Mapping[str, Drawer], features: Features
+    ) -> None:
+        self._rng = rng
+        self._model = model
+        self._drawers = drawers
+        self._features = features
+        self._group = pick(rng, [group for group in drawers for _ in range(SHARES[group])])
+        self._drawer = drawers[self._group]
+        self._times = SOON if chance(rng, 30) else LONG_TIMES
+        self._known = self._before = model.init()  # now, and before the last change
+        self._lines: Sequence[str] = LINES
+        self._steps: list[Step] = []
+
+    def draw(self) -> list[Step]:
+        """Return the steps: some that fill the keys, rounds, and a look at all that is left."""
+        self._fill()
+        for later in LATER_LINES[: self._rng.randint(1, len(LATER_LINES))]:
+            count, known = len(self._steps), self._known
+            if chance(self._rng, 15):
+                self._overtake()
+            else:
+                self._round(later)
+            if len(msgspec.json.encode(self._steps)) > BYTES_MAX:
+                del self._steps[count:]
+                self._known = known
+                break
+        views = [words for key in KEYS for words in self._drawer.views(self._known, key, TIME_MS)]
+        self._steps += [Step(LAST_LINE, [words]) for words in views[:10]]
+        return self._steps
+
+    # --- parts of a dialogue
+
+    def _fill(self) -> None:
+        rng = self._rng
+        most = 7 if self._group == "stream" else 4
+        commands = [self._write() for _ in range(rng.randint(0, most))]
+        if self._known and chance(rng, 40):
+            ms = pick(rng, self._times["milliseconds"][:-1])
+            commands.append(self._done(["PEXPIRE", self._key(), ms]))
+        self._steps += [Step(LINES[0], [words]) for words in commands]
+        if commands:
+            self._then(ANSWER)
+
+    def _round(self, later: Sequence[str]) -> None:
+        """`later`: the lines to the next primary."""
+        rng, features = self._rng, self._features
+        writer, *others = rng.sample(self._lines, len(self._lines))
+        if features.replicas and chance(rng, 25):
+            others[0] = REPLICA
+        if features.strangers and chance(rng, 20):
+            others[1] = STRANGER
+        begun = {line: self._begin(line) for line in others}
+        share = rng.randrange(100)
+        moves = share < 20
+        if moves:
+            self._steps.append(Step(MOVE, [], MOVE_MS))
+            self._lines, writer = later, later[0]
+        elif share < 40:
+            self._steps.append(Step(PAUSE, [], pick(rng, PAUSES_MS)))
+        if not moves and self._known and chance(rng, 12):
+            self._expire(writer)
+        elif moves or chance(rng, 92):
+            self._change(writer, wakes=next((its for its in begun.values() if its), ()))
+            self._then(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
+        for line in others:
+            self._go_on(line, begun[line])
+        self._steps.append(Step(PAUSE, [], ANSWER))
+
+    def _begin(self, line: str) -> Words | None:
+        """Begin something on a line, maybe. Return None, WATCH, MULTI or a command that blocks."""
+        rng, share = self._rng, self._rng.randrange(100)
+        if share < 45:
+            return None
+        if share < 60 and line in self._lines:
+            words = self._blocking(pick(rng, BLOCK_MS))
+            self._steps.append(Step(line, [words], 2))
+            return words
+        begun: Words = ["MULTI"]
+        if share < 85:
+            for _ in range(pick(rng, (1, 1, 2))):
+                begun = ["WATCH", *rng.sample(KEYS, pick(rng, (1, 2, 3)))]
+                self._steps.append(Step(line, [begun]))
+                if chance(rng, 50):
+                    self._steps.append(Step(line, [self._look(begun[1])]))
+        if share >= 75:
+            commands = [self._look(key) for key in KEYS[: rng.randint(1, 2)]]
+            self._queue(line, commands if chance(rng, 50) else [*commands, self._plain_write()])
+            begun = ["MULTI"]
+        self._then(ANSWER)
+        return begun
+
+    def _change(self, line: str, wakes: Words) -> None:
+        """Change keys. `wakes`: what another line has begun."""
+        rng = self._rng
+        self._before = self._known
+        if self._features.flushes and chance(rng, 10):
+            self._known = self._model.init()
+            if chance(rng, 50):
+                self._steps.append(Step(line, [[pick(rng, ("FLUSHALL", "FLUSHDB"))]]))
+            else:  # a key goes with it, so that another shard refuses it
+                self._queue(line, [["EXISTS", KEYS[0]], ["FLUSHALL"]])
+                self._steps.append(Step(line, [["EXEC"]]))
+            return
+        fills = _filling(wakes) if chance(rng, 80) else None
+        commands = [self._done(fills)] if fills else []
+        commands += [self._write() for _ in range(pick(rng, (1, 1, 1, 2, 3)) - len(commands))]
+        if chance(rng, 15):
+            commands.append(self._done(commands[-1]))
+        self._say(line, commands)
+
+    def _overtake(self) -> None:
+        """Change a key, and then it or another one, and look at all while only the first change
+        may be committed."""
+        rng = self._rng
+        first, second, reader = rng.sample(self._lines, len(self._lines))
+        one, other = rng.sample(KEYS, 2)
+        for line, key, ms in (
+            (first, one, pick(rng, APART_MS)),
+            (pick(rng, (first, second, second)), pick(rng, (one, other, other)), 1),
+        ):
+            self._before = self._known
+            words = self._drawer.change(self._known, key, TIME_MS)
+            words = [*words[:-1], str(len(self._steps))]  # another one each time
+            self._steps.append(Step(line, [self._done(words)], ms))
+        self._atomically(reader, [self._look(key) for key in rng.sample((one, other), 2)])
+        self._steps.append(Step(PAUSE, [], ANSWER))
+
+    def _expire(self, line: str) -> None:
+        """Let a key expire, and go on before a server may have deleted it by itself."""
+        key = self._key()
+        late_ms = EXPIRES_MS + self._rng.randint(1, 8)
+        self._steps.append(Step(line, [self._done(["PEXPIRE", key, str(EXPIRES_MS)])], late_ms))
+        self._before = self._known
+        self._done(["DEL", key])
+
+    def _go_on(self, line: str, begun: Words | None) -> None:
+        """End what a line has begun, or let it look at the change."""
+        rng = self._rng
+        if begun is None and line in self._lines and chance(rng, 12):
+            self._steps.append(Step(line, [self._blocking(BLOCK_MS[0])]))
+        elif begun is None or begun[0] not in ("WATCH", "MULTI"):
+            self._say(line, [self._probe(line) for _ in range(pick(rng, (1, 1, 2)))])
+        else:
+            if begun[0] == "WATCH":
+                if chance(rng, 15):
+                    self._steps.append(Step(line, [pick(rng, (["WATCH", *KEYS[2:]], ["UNWATCH"]))]))
+                self._queue(line, [self._probe(line) if chance(rng, 60) else self._plain_write()])
+            self._steps.append(Step(line, [["EXEC" if chance(rng, 92) else "DISCARD"]]))
+        self._then(pick(rng, (0, 0, 1, 5)))
+
+    # --- ways to send commands
+
+    def _say(self, line: str, commands: Sequence[Words]) -> None:
+        """Send commands one after the other, in a transaction, or in a script."""
+        if chance(self._rng, 60 if len(commands) == 1 else 35):
+            self._steps += [Step(line, [words]) for words in commands]
+        else:
+            self._atomically(line, commands)
+
+    def _atomically(self, line: str, commands: Sequence[Words]) -> None:
+        rng, features = self._rng, self._features
+        if chance(rng, 55):
+            self._queue(line, commands)
+            self._steps.append(Step(line, [["EXEC"]]))
+        elif features.loops and chance(rng, 15):
+            self._steps.append(Step(line, commands, script="loop"))
+        elif features.strangers and chance(rng, 80 if line == STRANGER else 30):
+            self._steps.append(Step(line, commands, script="undeclared"))
+        else:
+            self._steps.append(Step(line, commands, script="declared"))
+
+    def _queue(self, line: str, commands: Sequence[Words]) -> None:
+        """Begin a transaction. Some have a command that a server may refuse, and then must refuse
+        them all."""
+        queued = list(commands)
+        if chance(self._rng, 8):
+            spoiler = pick(
+                self._rng, (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], ELSEWHERE])
+            )
+            queued.insert(self._rng.randint(0, len(queued)), spoiler)
+        self._steps += [Step(line, [words]) for words in (["MULTI"], *queued)]
+
+    def _then(self, ms: int) -> None:
+        self._steps[-1] = replace(self._steps[-1], then_ms=ms)
+
+    # --- commands
+
+    def _key(self) -> str:
+        """Return a key, mostly one that exists."""
+        there = [key for key in KEYS if self._model.contents(self._known, key, TIME_MS)]
+        return pick(self._rng, there or KEYS)
+
+    def _look(self, key: str) -> Words:
+        return self._drawer.look(self._known, key, TIME_MS)
+
+    def _drawn(self, known: Any, *, reads: bool) -> Words:
+        rng = self._rng
+        drawer = pick(rng, list(self._drawers.values())) if chance(rng, 10) else self._drawer
+        words = drawer.draw(
+            rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=self._times
+        ).words
+        if "BLOCK" in words:
+            return self._look(self._key())
+        return [
+            [word[0], min(word[1], PAYLOAD_MAX)] if isinstance(word, list) and word[1:] else word
+            for word in words
+        ]
+
+    def _done(self, words: Words) -> Words:
+        """Return a command, and take it as executed."""
+        after = self._model.step(self._known, "write", freeze([list(words), None]), False)
+        if not hasattr(after, "states"):  # else the server chooses
+            self._known = after
+        return words
+
+    def _write(self) -> Words:
+        if self._known and chance(self._rng, 10):
+            return self._done(["DEL", self._key()])
+        return self._done(self._drawn(self._known, reads=False))
+
+    def _plain_write(self) -> Words:
+        """Return a write that sets no time to live, and that may well not be executed."""
+        return self._drawer.change(self._known, self._key(), TIME_MS)
+
+    def _probe(self, line: str) -> Words:
+        """Return a command whose reply differs before and after the last change, if one is found
+        soon. A replica gets no writes, and nothing that depends on its clock."""
+        rng, answer = self._rng, self._model.answer
+        states = self._before, self._known
+        for _ in range(CANDIDATES if self._before != self._known else 1):
+            words = self._drawn(pick(rng, states), reads=line == REPLICA or chance(rng, 65))
+            if line == REPLICA and words[0].endswith(TIMED):
+                continue
+            if len({answer(state, words, ()) for state in states}) > 1:
+                return self._done(words)
+        plain = [words for key in KEYS for words in (self._look(key), ["GET", key])]
+        plain += [["EXISTS", *rng.sample(KEYS, 3)], ["MGET", *rng.sample(KEYS, 3)]]
+        if line != REPLICA:
+            plain += [
+                ["PEXPIRETIME" if self._model.follows(["PEXPIRETIME"]) else "PTTL", self._key()]
+            ]
+        rng.shuffle(plain)
+        telling = (w for w in plain if len({answer(state, w, ()) for state in states}) > 1)
+        return next(telling, plain[0])
+
+    def _blocking(self, ms: int) -> Words:
+        """Return a command that waits for keys, mostly for absent ones."""
+        rng = self._rng
+        absent = [key for key in KEYS if not self._model.contents(self._known, key, TIME_MS)]
+        keys = rng.sample(absent or KEYS, min(len(absent) or 1, pick(rng, (1, 2))))
+        seconds = str(ms / 1000)
+        if self._group == "stream":
+            held = self._model.contents(self._known, key := self._key(), TIME_MS)
+            last = "-".join(map(str, held.last_id)) if held else "0-0"
+            return ["XREAD", "BLOCK", str(ms), "STREAMS", key, last]
+        if self._group in ("sorted-set", "geo"):
+            return [pick(rng, ("BZPOPMIN", "BZPOPMAX")), *keys, seconds]
+        if chance(rng, 30):
+            return ["BLMOVE", keys[0], pick(rng, KEYS), "LEFT", "RIGHT", seconds]
+        return [pick(rng, ("BLPOP", "BRPOP")), *keys, seconds]
+
+
+def _filling(blocked: Words) -> Words | None:
+    """Return a write that ends the wait of a command; None if it does not wait."""
+    name = blocked[0] if blocked else ""
+    if name == "XREAD":
+        return ["XADD", blocked[-2], f"{int(blocked[-1].partition('-')[0]) + 1}-1", "f", "w"]
+    if name.startswith("BZ"):
+        return ["ZADD", blocked[-2], "1", "w", "2", "v"]
+    if name.startswith("B"):
+        return ["RPUSH", blocked[1 if name == "BLMOVE" else -2], "w"]
+    return None

@@ -1,0 +1,185 @@
+"""Dialogues that are written by hand: what one server can say, and what it can't."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+import pytest
+
+from harness.checkers.claims.dialogues import EARLY, WRONG, ExplainedDialogues
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history import History, Op, events
+from harness.history.dialogues import REFUSED, Heard, Step, Transcript
+from harness.history.events import FaultBegan, FaultEnded
+from harness.history.recorded import Recorded
+from harness.workloads.command_server import model_of
+from tests.support.claims import MS, record
+
+BEGIN, TOOK = 1000 * MS, 1000 * MS
+SLOW = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
+CUT = FaultBegan(fault="partition", did={})
+_STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
+
+
+def reply_of(text: str | None) -> Any:
+    """`!CODE`: an error; `[a,b]`: an array; `<a;b>`: the replies of a transaction."""
+    if text is None or text == "nil":
+        return None
+    if text[0] == "<":
+        return {"of": [reply_of(each) for each in text[1:-1].split(";")]}
+    if text[0] == "[":
+        return [reply_of(each) for each in text[1:-1].split(",")]
+    if text[0] == "!":
+        return [["error", text[1:]]]
+    return int(text[1:]) if text[0] == ":" else text
+
+
+def dialogue(number: int, text: str, **more: Any) -> list[Op]:
+    """Each line: the connection, from and until when in ms, the command, and its reply."""
+    steps, heard = [], []
+    for line in text.strip().splitlines():
+        name, sent, answered, words, reply = _STEP.fullmatch(line.strip()).groups()
+        script = "declared" if words.startswith("EVAL ") else ""
+        steps.append(Step(name, [words.removeprefix("EVAL ").split()], script=script))
+        heard.append(Heard(int(sent) * 1000, int(answered) * 1000 if answered else None,
+                           reply_of(reply)))  # fmt: skip
+    nodes = {step.line: "n1" for step in steps}
+    transcript = Transcript(heard=heard, nodes=nodes, began_ms=10**12, took=TOOK // 1000, **more)
+    asked, told = (msgspec.json.decode(msgspec.json.encode(each)) for each in (steps, transcript))
+    return [
+        Op(0, BEGIN, "invoke", number, "dialogue", [number, asked]),
+        Op(0, BEGIN + TOOK, "ok", number, "dialogue", [number, told], node="n1"),
+    ]
+
+
+def judged(*texts: str, fault: FaultBegan | None = None, logged: bool = True, **more) -> Verdict:
+    ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
+    if fault is not None:
+        ops += events.operations(fault, None, 0, 0)
+        ops += events.operations(FaultEnded(fault=fault.fault), None, 0, 3 * TOOK)
+    ops += events.operations(events.Ended(), None, 0, 4 * TOOK)
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    claim = ExplainedDialogues(model_of("memorydb_py"), logged=logged)
+    return claim.check(Recorded(History(ops), record(clock_error_ms=1)))
+
+
+def kinds(verdict: Verdict) -> list[str]:
+    return list(verdict.evidence.get("violations", ()))
+
+
+WATCHED = """
+    a 0-1 SET k 1 PX 100 => OK
+    b 2-3 WATCH k => OK
+    {}
+    b 20-21 MULTI => OK
+    b 20-21 GET other => QUEUED
+    b {}
+"""
+DONE, NIL = "20-21 EXEC => <nil>", "20-21 EXEC => nil"
+# A dialogue, and replies with which it is right and wrong.
+CASES = {
+    "a stale read": ("a 0-1 SET k 1 => OK\nb 2-3 GET k => {}", ["1"], ["nil", "2"]),
+    "a read during a write": ("a 0-9 SET k 1 => OK\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
+    "a pipeline keeps its order": ("a 0-9 SET k 1 => OK\na 0-9 GET k => {}", ["1"], ["nil"]),
+    "a write without a reply": (
+        "a 0- SET k 1\nb 2-3 GET k => 1\nb 4-5 GET k => {}", ["1"], ["nil"]),
+    "it may never happen": ("a 0- SET k 1\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
+    "what is refused is not done": (
+        f"x 0-1 SET k 1 => !{REFUSED}\nb 2-3 GET k => {{}}", ["nil"], ["1"]),
+    "a stranger refuses or knows": (
+        "a 0-1 SET k 1 => OK\nx 2-3 EVAL GET k => <{}>", [f"!{REFUSED}", "1"], ["nil"]),
+    "a replica is behind, but never goes back": (
+        "a 0-1 SET k 1 => OK\na 2-3 SET k 2 => OK\nr 4-5 GET k => 1\nr 6-7 GET k => {}",
+        ["1", "2"], ["nil"]),
+    "a watched key changes": (WATCHED.format("a 4-5 APPEND k x => :2", "{}"), [NIL], [DONE]),
+    "it does not": (WATCHED.format("a 4-5 GET k => 1", "{}"), [DONE], [NIL]),
+    "a write that changes nothing": (
+        WATCHED.format("a 4-5 SETNX k 2 => :0", "{}"), [DONE, NIL], []),
+    "it expires": (
+        WATCHED.format("a 4-5 GET k => 1", "{}"), ["150-151 EXEC => nil"],
+        ["150-151 EXEC => <nil>"]),
+    "a command that was not queued": (
+        "a 0-1 MULTI => OK\na 0-1 GET => !ERR\na 0-1 GET k => QUEUED\na 0-1 EXEC => {}",
+        ["!EXECABORT"], ["<nil>"]),
+    "a transaction is whole": (
+        """a 0-9 MULTI => OK\na 0-9 SET k 1 => QUEUED\na 0-9 SET l 1 => QUEUED
+        a 0-9 EXEC => <OK;OK>\nb 2-3 MGET k l => {}""", ["[1,1]", "[nil,nil]"], ["[1,nil]"]),
+    "who waits is woken": (
+        "b {}\na 10-11 RPUSH l w => :1", ["0-11 BLPOP k l 0.1 => [l,w]"],
+        ["0-100 BLPOP k l 0.1 => nil"]),
+    "and waits for its time": ("b 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
+    "by the key that was written first": (
+        """b 0-11 BLPOP k l 0.1 => {}\na 9-11 MULTI => OK\na 9-11 RPUSH l w => QUEUED
+        a 9-11 RPUSH k v => QUEUED\na 9-11 EXEC => <:1;:1>""", ["[l,w]", "[k,v]"], ["[l,v]"]),
+    "a key lives for its time": (
+        "a 0-1 SET k 1 PX 100 => OK\nb {}",
+        ["50-51 GET k => 1", "99-101 GET k => 1", "99-101 GET k => nil", "150-151 GET k => nil"],
+        ["50-51 GET k => nil", "150-151 GET k => 1"]),
+    "Lua has doubles": (
+        "a 0-1 SET k 9007199254740992 => OK\na 2-3 EVAL INCR k => <:9007199254740992>\n"
+        "a 4-5 GET k => {}", ["9007199254740993"], ["9007199254740992"]),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("text", "right", "wrong"), CASES.values(), ids=CASES)
+def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
+    for reply in right:
+        verdict = judged(text.format(reply))
+        assert verdict.valid is True, verdict.why
+    for reply in wrong:
+        assert kinds(judged(text.format(reply))) == [WRONG], reply
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a 0-70 SET k 1 => OK\nb 2-{} GET k => 1",
+        "a 0-70 SET k 1 => OK\nb 2-{} LLEN k => !WRONGTYPE",
+        "a 0-{} SET k 1 => OK",
+        "a 0-70 SET k 1 => OK\nr 2-{} GET k => 1",
+        "b 0-0 WATCH k => OK\na 1-70 SET k 1 => OK\nb 2-3 MULTI => OK\nb 2-{} EXEC => nil",
+        "b 0-{} BLPOP k 1 => [k,w]\na 1-70 RPUSH k w => :1",
+    ],
+)
+def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
+    assert kinds(judged(text.format(5), fault=SLOW)) == [EARLY]
+    assert judged(text.format(52), fault=SLOW).valid is True
+    assert judged(text.format(5)).valid is True, "nobody knows how long a sync takes"
+    assert judged(text.format(5), fault=SLOW, logged=False).valid is True
+
+
+def test_a_fault_may_make_a_transaction_fail() -> None:
+    text = WATCHED.format("a 4-5 GET k => 1", NIL)
+    assert judged(text, fault=CUT).valid is True
+    assert judged(text, fault=SLOW, logged=False).valid is False
+
+
+def test_flushall_of_another_dialogue_explains_what_is_gone_since() -> None:
+    gone = "a 0-1 SET k 1 => OK\na 20-21 GET k => nil"
+    assert judged(gone, "a 10-11 FLUSHALL => OK").valid is True
+    assert judged(gone, "a 10- FLUSHALL").valid is True
+    assert judged(gone, "a 30-31 FLUSHALL => OK").valid is False
+    queued = "a 0-1 MULTI => OK\na 0-1 FLUSHALL => QUEUED\na {} EXEC => <OK>"
+    assert judged(gone, queued.format("10-11")).valid is True
+    assert judged(gone, queued.format("30-31")).valid is False
+
+
+def test_flushall_may_have_gone_to_another_shard() -> None:
+    text = "a 0-1 SET k 1 => OK\nb 2-3 FLUSHALL => OK\na 4-5 GET k => 1"
+    assert judged(text).valid is False
+    assert judged(text, several=True).valid is True
+
+
+def test_a_node_that_was_demoted_need_not_know() -> None:
+    assert judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => nil", demoted=True).valid == UNKNOWN
+
+
+def test_the_first_wrong_reply_is_told_with_what_was_said_until_then() -> None:
+    verdict = judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
+    (finding,) = verdict.evidence["findings"]
+    assert finding["sentence"] == "n1 answered GET k with 7 at 1.003 s; expected was 1"
+    assert [row["what"] for row in finding["rows"]] == ["dialogue 0", "SET k 1", "GET k"]

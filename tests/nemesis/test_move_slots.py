@@ -1,0 +1,33 @@
+"""Which slots a move is aimed at."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from harness.nemesis.move_slots import Move, chosen
+from harness.running.assembly import assemble
+from harness.spec import Spec
+from harness.topology import slot_of
+
+MANY = [f"key {n}" for n in range(200)]
+
+
+def move(keys: list[str], slot: int, count: int) -> Move:
+    spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
+    system = assemble(spec, Path("/nonexistent")).system
+    system.keys.update(dict.fromkeys(keys))
+    return chosen(system, {"slot": slot, "count": count, "to": 0})
+
+
+def test_without_keys_the_range_is_the_one_that_was_drawn() -> None:
+    assert move([], 3000, 2000) == Move(2000, 3999, "s1", "s2")
+
+
+def test_a_range_begins_and_ends_with_slots_that_have_keys() -> None:
+    inside = sorted(slot for slot in map(slot_of, MANY) if 2000 <= slot <= 3999)
+    assert move(MANY, 3000, 2000) == Move(inside[0], inside[-1], "s1", "s2")
+
+
+def test_a_range_goes_where_the_only_key_is_and_keeps_its_size() -> None:
+    assert slot_of("foo") == 12182
+    assert move(["foo"], 3000, 2000) == Move(11182, 13181, "s2", "s1")

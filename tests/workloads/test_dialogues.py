@@ -1,0 +1,52 @@
+"""Dialogues in whole runs: right servers are explained, and deliberate bugs are not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness import campaign
+from harness.checkers.claims.dialogues import EARLY, WRONG
+from harness.errors import UsageError
+from harness.history.record import Results
+from harness.results import plan_run
+from harness.spec import Spec
+
+SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
+             "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
+
+
+def run(folder: Path, **given) -> Results:
+    spec = Spec(workload="dialogues", concurrency=30, **given)
+    made = plan_run(folder, spec.directory_name)
+    campaign.execute(spec, made)
+    return campaign.judge(made).results
+
+
+@pytest.mark.parametrize(
+    ("bug", "nemesis", "kind"),
+    [("deletions-not-tracked", "slow-disk", EARLY), ("lease-not-checked", "partition-log", WRONG)],
+)
+def test_a_bug_is_found_and_its_absence_too(
+    tmp_path: Path, bug: str, nemesis: str, kind: str
+) -> None:
+    """Slow disks lose nothing, so nothing but the time of a reply shows the first one."""
+    given = {**SIMULATED, "nemesis": nemesis, "interval_s": 1.0, "rest_s": 0.3, "seed": 1}
+    assert kind in run(tmp_path, bug=bug, **given).claims["dialogues"].evidence["violations"]
+    right = run(tmp_path, **given)
+    assert right.valid is True, right.why
+    assert right.claims["dialogues"].evidence["replies"] > 500
+
+
+@pytest.mark.parametrize("given", [{"timeout_s": 1.0}, {"write_concern": "wait=1"}], ids=str)
+def test_what_dialogues_have_no_use_for_is_refused(tmp_path: Path, given: dict) -> None:
+    with pytest.raises(UsageError, match="--workload dialogues"):
+        run(tmp_path, **SIMULATED, **given)
+
+
+@pytest.mark.real
+def test_a_real_server_is_explained(tmp_path: Path, any_server: Path) -> None:
+    results = run(tmp_path, target="redis", binary=str(any_server), time_limit_s=4.0, seed=1)
+    assert results.valid is True, results.why
+    assert results.claims["dialogues"].evidence["replies"] > 500
