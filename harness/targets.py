@@ -278,6 +278,14 @@ class MarksPoints(Target, Protocol):
     marks_points: bool
 
 
+@runtime_checkable
+class MarksTakeovers(Target, Protocol):
+    """A target whose primaries never serve at the same time, and whose nodes reach the point
+    `takeover_point` just before they begin to."""
+
+    takeover_point: str
+
+
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
     """Faults under which the bugs of a target are hunted. `nemesis`: as --nemesis. `nodes`,
     `options`: of the target, beside those of all runs. `broken`: the claims that the target breaks

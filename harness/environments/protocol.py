@@ -312,10 +312,12 @@ class CanSlowDisks(Environment, Protocol):
 
 @runtime_checkable
 class CanWatchPoints(Environment, Protocol):
-    async def next_point(self, is_chosen: Callable[[int], bool]) -> tuple[str, str]:
+    async def next_point(
+        self, is_chosen: Callable[[int], bool], named: str | None = None
+    ) -> tuple[str, str]:
         """Return the process that next reaches a point (`harness.points`), and the point, before
         any time has passed. `is_chosen`: whether one counts, by how often the run has reached it
-        before."""
+        before. `named`: the only one that does."""
         ...
 
 

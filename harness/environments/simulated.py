@@ -6,10 +6,8 @@ connect from client hosts (`n1@c2`), the harness itself as operator, by links th
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import inspect
-from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import IO, Any
 
@@ -28,7 +26,8 @@ from harness.native._core import START_NS
 from harness.points import telling
 from harness.simulation.delays import Delays
 from harness.simulation.disk import FSYNC_NS
-from harness.simulation.process import PROCESS, Process
+from harness.simulation.points import WatchedPoints
+from harness.simulation.process import Process
 from harness.simulation.trace import Trace
 from harness.simulation.world import EPOCH_NS, OPERATOR, PORT
 from harness.simulation.world import World as SimulatedWorld
@@ -109,8 +108,7 @@ class SimulatedEnvironment:
         self._run_dir = options.run_dir
         self._processes: dict[str, Process] = {}
         self._logs: dict[str, IO[str]] = {}
-        self._points: Counter[str] = Counter()  # how often processes have reached each
-        self._watching: dict[asyncio.Future[tuple[str, str]], Callable[[int], bool]] = {}
+        self._points = WatchedPoints()
         self.world.on_exit = self._exited
         self.world.on_log = self._logged
         for node in self.nodes:
@@ -127,7 +125,7 @@ class SimulatedEnvironment:
 
     def run(self, main: Coroutine[Any, Any, None]) -> None:
         try:
-            with telling(self._reached):
+            with telling(self._points.reached):
                 self.world.run(main)
         finally:
             self._close_logs()  # `main` may have been dropped before it did
@@ -254,22 +252,10 @@ class SimulatedEnvironment:
 
     # --- points
 
-    async def next_point(self, is_chosen: Callable[[int], bool]) -> tuple[str, str]:
-        found: asyncio.Future[tuple[str, str]] = self.world.loop.create_future()
-        self._watching[found] = is_chosen
-        try:
-            return await found
-        finally:
-            del self._watching[found]
-
-    def _reached(self, point: str) -> None:
-        process = PROCESS.get()
-        if process is None:
-            return
-        for found, is_chosen in self._watching.items():
-            if not found.done() and is_chosen(self._points[point]):
-                found.set_result((process.name, point))
-        self._points[point] += 1
+    async def next_point(
+        self, is_chosen: Callable[[int], bool], named: str | None = None
+    ) -> tuple[str, str]:
+        return await self._points.next(is_chosen, named)
 
     # --- the trace
 

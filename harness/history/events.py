@@ -199,6 +199,27 @@ class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
     after_ms: int = 0
 
 
+class Rival(msgspec.Struct, frozen=True, kw_only=True):
+    """The `old` primary of a shard answered the read `how` at `time`, which was sent after the
+    `new` one had answered one at `since`. Times in ns."""
+
+    old: str
+    new: str
+    since: int
+    time: int
+    how: str
+
+
+class RivalsSeen(msgspec.Struct, frozen=True, kw_only=True):
+    """In so many takeovers the old primary was `asked` for reads, and in `count` of them it
+    answered. `served`: some of these."""
+
+    NAME: ClassVar[str] = "rivals"
+    asked: int = 0
+    count: int = 0
+    served: list[Rival] = []
+
+
 class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
     """No node claimed to own some slots since `since`, until an operator gave them to the shard of
     `node` at `until`; or, with `known`, this node did not know the owner, though it heard from it,
@@ -326,6 +347,7 @@ Noted = (
     | Compared
     | SlotsSeen
     | RoutesSeen
+    | RivalsSeen
     | SlotsRepaired
     | Primaries
     | RolesSeen
@@ -355,6 +377,7 @@ _NOTED: dict[str, type[Noted]] = {
         Compared,
         SlotsSeen,
         RoutesSeen,
+        RivalsSeen,
         SlotsRepaired,
         Primaries,
         RolesSeen,

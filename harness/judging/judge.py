@@ -21,6 +21,7 @@ from harness.checkers.claims.others import OtherPrograms, explained
 from harness.checkers.claims.performance import Performance, unsent
 from harness.checkers.claims.recovery import Recovers
 from harness.checkers.claims.replies import AnsweredByReplica, RepliesOfTheRightKind
+from harness.checkers.claims.rivals import OnePrimary
 from harness.checkers.claims.routes import TrueRoutes
 from harness.checkers.claims.slots import OneOwner
 from harness.checkers.claims.wait import KeptByReplicas
@@ -28,7 +29,15 @@ from harness.checkers.scope import hardly_tested, scope_of, untested
 from harness.checkers.verdict import UNKNOWN, Checker, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import OthersSeen
-from harness.history.events import BugHit, Compared, InvariantBroken, RoutesSeen, Settled, SlotsSeen
+from harness.history.events import (
+    BugHit,
+    Compared,
+    InvariantBroken,
+    RivalsSeen,
+    RoutesSeen,
+    Settled,
+    SlotsSeen,
+)
 from harness.history.record import Asked, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import with_headlines
@@ -94,6 +103,7 @@ def _checkers(
         **({"others": OtherPrograms()} if recorded.events.of(OthersSeen) else {}),
         **({"slots": OneOwner()} if recorded.events.of(SlotsSeen) else {}),
         **({"routes": TrueRoutes()} if recorded.events.of(RoutesSeen) else {}),
+        **({"one-primary": OnePrimary()} if recorded.events.of(RivalsSeen) else {}),
         **({"waited": kept} if waited else {}),
         "damage": UnexplainedDamage(_harming("disks", record)),
         **({"recovers": Recovers(spec.max_recovery_s)} if settles else {}),

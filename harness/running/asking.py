@@ -31,6 +31,8 @@ async def ask_nodes(run: RunContext) -> None:
             since, until = run.since_begin(each.since), run.since_begin(each.until)
             run.note(msgspec.structs.replace(each, since=since, until=until))
     await _compare_copies(run, absent)
+    if run.rivals is not None and (rivals := await run.rivals.stop()):
+        run.note(rivals)
     for seen in run.primaries.events():
         run.note(seen)
     if isinstance(target, Evicts):

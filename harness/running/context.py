@@ -12,7 +12,7 @@ from typing import Any
 import redis.exceptions as rx
 
 from harness.clients import ConnectFailed, RedisConnection
-from harness.environments.protocol import CanStart
+from harness.environments.protocol import CanStart, CanWatchPoints
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, Nothing
 from harness.history.events import What
@@ -20,12 +20,14 @@ from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import Nemesis
 from harness.probes.clocks import Clocks
+from harness.probes.rivals import Rivals
 from harness.results import Run
 from harness.running.assembly import Parts
 from harness.running.clients import Clients
 from harness.running.events import Channel, Event, Listener, Message, PhaseBegan
 from harness.running.primaries import Primaries
 from harness.running.versions import versions
+from harness.targets import MarksTakeovers
 from harness.topology import Shard
 
 ASK_TIMEOUT_S = 5.0
@@ -35,7 +37,8 @@ class RunContext:
     """The state of a run. `keys`: those used so far, in order of first use; `owns_keys`: nobody
     else uses them, so they may be deleted. `undo`: the ends of what phases have begun, called in
     reverse order when the run ends, however it ends. `tried`: by node, how many writes were tried
-    to see whether it takes any. `clocks`: of nodes, if nobody has checked them before."""
+    to see whether it takes any. `clocks`: of nodes, if nobody has checked them before.
+    `rivals`: old primaries, where takeovers are heard of at once."""
 
     def __init__(self, parts: Parts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
         self.parts, self.folder = parts, folder
@@ -51,6 +54,7 @@ class RunContext:
         self.clients = Clients(parts, self.concern, self.keys_of)
         self.primaries = Primaries(parts.env, parts.target, self.now)
         self.clocks: Clocks | None = None
+        self.rivals: Rivals | None = None
         self.faults_left: Generator = Nothing()  # those that the time limit has left out
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()
@@ -125,6 +129,12 @@ class RunContext:
         open_to = partial(self.target.open_to, client_host=host, readonly=True)
         self.clocks = Clocks(self.env.nodes, open_to, self.now)
         await self.undo.enter_async_context(self.clocks.watched())
+
+    def watch_rivals(self) -> None:
+        """Ask each primary that is replaced whether it still serves, until the run ends."""
+        if isinstance(self.env, CanWatchPoints) and isinstance(self.target, MarksTakeovers):
+            self.rivals = Rivals(self.env, self.target, self.now)
+            self.undo.push_async_callback(self.rivals.stop)
 
     async def ask_primary(
         self,

@@ -36,6 +36,7 @@ async def drive(run: RunContext) -> None:
     run.begin("drive")
     _begin_time(run)
     await run.watch_clocks()
+    run.watch_rivals()
     limit = seconds(run.spec.time_limit_s)
     faults = planned(run.parts.plan.faults, limit)
     clients = TimeLimit(_operations(run), limit)

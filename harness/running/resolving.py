@@ -229,7 +229,6 @@ def make_workload(
             values=Values(spec.seed, spec.value_size),
             keys=spec.keys,
             replicas_of=replicas_of,
-            seed=spec.seed,
         )
     )
     return made

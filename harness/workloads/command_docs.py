@@ -94,6 +94,12 @@ def _has_key(argument: Argument) -> bool:
     return argument.type == "key" or any(map(_has_key, argument.arguments))
 
 
+def has_several_keys(command: Documented) -> bool:
+    """Return whether a command may name more than one key."""
+    keyed = [argument for argument in command.arguments if _has_key(argument)]
+    return len(keyed) > 1 or any("multiple" in argument.flags for argument in keyed)
+
+
 def with_own_subcommands(info: Sequence[Any], own: Sequence[Any]) -> list[Any]:
     """Return the reply to COMMAND of a server that lists no subcommands, with those of another
     one."""

@@ -29,7 +29,7 @@ from harness.history.dialogues import (
     Words,
 )
 from harness.workloads.command_arguments import HOMES, chance, pick
-from harness.workloads.command_docs import Documented
+from harness.workloads.command_docs import Documented, has_several_keys
 from harness.workloads.command_drawing import LONG_TIMES, SOON, Drawer
 
 # Each key is at home in every kind of data, so that commands meet keys of other types, too.
@@ -47,6 +47,7 @@ BYTES_MAX: Final = 2400  # of the steps of the rounds, so that all fits into a l
 PAYLOAD_MAX: Final = 600
 LINES: Final = ("a", "b", "c")
 LATER_LINES: Final = ("def", "ghi", "jkl")  # after each wait for another primary
+ONLOOKERS: Final = "mno"  # each looks at one key where several have changed
 LAST_LINE: Final = "z"
 RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
 APART_MS: Final = (15, 30, 45, 60, 80)  # and to another change: one is committed before the other
@@ -68,25 +69,36 @@ class Features(NamedTuple):
     loops: bool = False
 
 
-def drawers_of(model: Any, commands: Sequence[Documented]) -> dict[str, Drawer]:
-    """Return what draws the commands of each group, together with those on any key."""
+class Drawers(NamedTuple):
+    """What draws the commands of a group together with those on any key: `every` one, and those of
+    `several` keys."""
+
+    every: Drawer
+    several: Drawer
+
+
+def drawers_of(model: Any, commands: Sequence[Documented]) -> dict[str, Drawers]:
+    """Return the drawers of each group that a server has."""
     usable = [c for c in commands if not c.words[0].startswith(LEFT_OUT)]
-    groups = [group for group in SHARES if any(c.group == group for c in usable)]
-    return {g: Drawer(model, [c for c in usable if c.group in (g, "generic")]) for g in groups}
+    found = {}
+    for group in (group for group in SHARES if any(c.group == group for c in usable)):
+        its = [c for c in usable if c.group in (group, "generic")]
+        found[group] = Drawers(Drawer(model, its), Drawer(model, [*filter(has_several_keys, its)]))
+    return found
 
 
 class Author:
     """Draws one dialogue. It follows the keys as they will be if nothing is refused."""
 
     def __init__(
-        self, rng: random.Random, model: Any, drawers: Mapping[str, Drawer], features: Features
+        self, rng: random.Random, model: Any, drawers: Mapping[str, Drawers], features: Features
     ) -> None:
         self._rng = rng
         self._model = model
         self._drawers = drawers
         self._features = features
         self._group = pick(rng, [group for group in drawers for _ in range(SHARES[group])])
-        self._drawer = drawers[self._group]
+        self._drawer = drawers[self._group].every
         self._times = SOON if chance(rng, 30) else LONG_TIMES
         self._known = self._before = model.init()  # now, and before the last change
         self._lines: Sequence[str] = LINES
@@ -97,8 +109,11 @@ class Author:
         self._fill()
         for later in LATER_LINES[: self._rng.randint(1, len(LATER_LINES))]:
             count, known = len(self._steps), self._known
-            if chance(self._rng, 15):
+            share = self._rng.randrange(100)
+            if share < 12:
                 self._overtake()
+            elif share < 22 and self._known:
+                self._prolong()
             else:
                 self._round(later)
             if len(msgspec.json.encode(self._steps)) > BYTES_MAX:
@@ -125,6 +140,7 @@ class Author:
     def _round(self, later: Sequence[str]) -> None:
         """`later`: the lines to the next primary."""
         rng, features = self._rng, self._features
+        self._before = self._known
         writer, *others = rng.sample(self._lines, len(self._lines))
         if features.replicas and chance(rng, 25):
             others[0] = REPLICA
@@ -143,6 +159,9 @@ class Author:
         elif moves or chance(rng, 92):
             self._change(writer, wakes=next((its for its in begun.values() if its), ()))
             self._then(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
+        changed = [key for key in KEYS if self._has_changed(key)]
+        for line, key in zip(ONLOOKERS, changed if changed[1:] else (), strict=False):
+            self._steps.append(Step(line, [self._look(key)]))
         for line in others:
             self._go_on(line, begun[line])
         self._steps.append(Step(PAUSE, [], ANSWER))
@@ -164,8 +183,8 @@ class Author:
                 if chance(rng, 50):
                     self._steps.append(Step(line, [self._look(begun[1])]))
         if share >= 75:
-            commands = [self._look(key) for key in KEYS[: rng.randint(1, 2)]]
-            self._queue(line, commands if chance(rng, 50) else [*commands, self._plain_write()])
+            commands = [self._look(key) for key in KEYS[: pick(rng, (1, 3, 3))]]
+            self._queue(line, commands if chance(rng, 65) else [*commands, self._plain_write()])
             begun = ["MULTI"]
         self._then(ANSWER)
         return begun
@@ -174,7 +193,7 @@ class Author:
         """Change keys. `wakes`: what another line has begun."""
         rng = self._rng
         self._before = self._known
-        if self._features.flushes and chance(rng, 10):
+        if self._features.flushes and chance(rng, 20):
             self._known = self._model.init()
             if chance(rng, 50):
                 self._steps.append(Step(line, [[pick(rng, ("FLUSHALL", "FLUSHDB"))]]))
@@ -204,6 +223,17 @@ class Author:
             words = [*words[:-1], str(len(self._steps))]  # another one each time
             self._steps.append(Step(line, [self._done(words)], ms))
         self._atomically(reader, [self._look(key) for key in rng.sample((one, other), 2)])
+        self._steps.append(Step(PAUSE, [], ANSWER))
+
+    def _prolong(self) -> None:
+        """Give a key a short time to live, and more before that is over. Whoever applies this late,
+        or has another clock, must keep the key."""
+        rng, key = self._rng, self._key()
+        more = pick(rng, (["PERSIST", key], ["PEXPIRE", key, LONG_TIMES["milliseconds"][0]]))
+        for words, ms in (["PEXPIRE", key, str(EXPIRES_MS)], EXPIRES_MS // 2), (more, ANSWER):
+            self._steps.append(Step(self._lines[0], [self._done(words)], ms))
+            if self._features.replicas:
+                self._steps.append(Step(REPLICA, [self._look(key)], 0))
         self._steps.append(Step(PAUSE, [], ANSWER))
 
     def _expire(self, line: str) -> None:
@@ -243,7 +273,7 @@ class Author:
         if chance(rng, 55):
             self._queue(line, commands)
             self._steps.append(Step(line, [["EXEC"]]))
-        elif features.loops and chance(rng, 15):
+        elif features.loops:
             self._steps.append(Step(line, commands, script="loop"))
         elif features.strangers and chance(rng, 80 if line == STRANGER else 30):
             self._steps.append(Step(line, commands, script="undeclared"))
@@ -271,12 +301,18 @@ class Author:
         there = [key for key in KEYS if self._model.contents(self._known, key, TIME_MS)]
         return pick(self._rng, there or KEYS)
 
+    def _has_changed(self, key: str) -> bool:
+        name = key.encode()
+        return any(item.key == name for item in set(self._before) ^ set(self._known))
+
     def _look(self, key: str) -> Words:
         return self._drawer.look(self._known, key, TIME_MS)
 
     def _drawn(self, known: Any, *, reads: bool) -> Words:
         rng = self._rng
-        drawer = pick(rng, list(self._drawers.values())) if chance(rng, 10) else self._drawer
+        group = pick(rng, list(self._drawers)) if chance(rng, 10) else self._group
+        drawers = self._drawers[group]
+        drawer = drawers.several if known and chance(rng, 20) else drawers.every
         words = drawer.draw(
             rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=self._times
         ).words

@@ -6,8 +6,9 @@ ago; one stays with a primary that was replaced. Independent clients do so by ch
 Whoever has found such a fault shows it by a script. This workload draws such scripts
 (`dialogue_drawing`), plays them (`dialogue_playing`), and has each judged by itself.
 
-What a run's dialogues may have is drawn once for the run, as in swarm testing: FLUSHALL in every
-run would delete what the audit at the end is to compare.
+Two things disturb all dialogues, so only some in a row have them: FLUSHALL deletes what the audit
+at the end is to compare, and a script with a loop may get the primary a long lease, so that none
+is replaced for seconds.
 """
 
 from __future__ import annotations
@@ -38,28 +39,26 @@ from harness.history.dialogues import (
     steps_of,
 )
 from harness.history.operations import Op
-from harness.streams import stream
 from harness.targets import Disturbance
 from harness.workloads.base import WorkloadOptions, log_claims
-from harness.workloads.command_arguments import chance
-from harness.workloads.command_drawing import Drawer
 from harness.workloads.command_server import ask_server, loop_ms, model_of
-from harness.workloads.dialogue_drawing import Author, Features, drawers_of
+from harness.workloads.dialogue_drawing import Author, Drawers, Features, drawers_of
 from harness.workloads.dialogue_playing import LONGEST_S, Player
 
 EVERY_NS: Final = NANOS // 40  # at most: a dialogue has some thirty commands
-FLUSHES_PERCENT, LOOPS_PERCENT = 25, 15  # of the runs
+# Of each so many dialogues, those that may have FLUSHALL, and loops.
+PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 76)
 ROLE: Final = ["ROLE"]
 
 
 class Conversations(msgspec.Struct, frozen=True):
-    """Dialogues, each with a number of its own. `draw`: returns the steps of one."""
+    """Dialogues, each with a number of its own. `draw`: returns the steps of one, given that."""
 
-    draw: Callable[[random.Random], Sequence[Step]]
+    draw: Callable[[random.Random, int], Sequence[Step]]
     count: int = 0
 
     def next(self, ctx: Context, /) -> Next:
-        steps = msgspec.json.encode(self.draw(random.Random(ctx.rng.getrandbits(64))))
+        steps = msgspec.json.encode(self.draw(random.Random(ctx.rng.getrandbits(64)), self.count))
         op = invocation(ctx, "dialogue", [self.count, msgspec.json.decode(steps)])
         return op, replace(self, count=self.count + 1)
 
@@ -88,16 +87,9 @@ class Dialogues:
             raise UsageError("--workload dialogues sends no WAIT: leave out --write-concern")
         self._options = options
         self._model = model_of(options.server)
-        self._drawers: Mapping[str, Drawer] = {}
+        self._drawers: Mapping[str, Drawers] = {}
         self._ahead_ms = 0.0  # of the server's clock, from the event loop's
         self._is_fenced = "fenced" in options.promises
-        rng = stream(options.seed, "dialogues")
-        self._features = Features(
-            strangers=self._is_fenced,
-            replicas="replica-prefixes" in options.promises,
-            flushes=chance(rng, FLUSHES_PERCENT) and options.owned and self._is_fenced,
-            loops=chance(rng, LOOPS_PERCENT),
-        )
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
@@ -112,9 +104,15 @@ class Dialogues:
     def generator(self) -> Generator:
         return Delay(Conversations(self._draw), EVERY_NS)
 
-    def _draw(self, rng: random.Random) -> list[Step]:
+    def _draw(self, rng: random.Random, number: int) -> list[Step]:
         """Return a dialogue. Where replicas need not refuse, each line ends with ROLE."""
-        steps = Author(rng, self._model, self._drawers, self._features).draw()
+        features = Features(
+            strangers=self._is_fenced,
+            replicas="replica-prefixes" in self._options.promises,
+            flushes=number % PERIOD in FLUSHING and self._options.owned and self._is_fenced,
+            loops=number % PERIOD in LOOPING,
+        )
+        steps = Author(rng, self._model, self._drawers, features).draw()
         lines = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
         return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in lines)]
 

@@ -5,16 +5,17 @@ from __future__ import annotations
 from harness.targets import Hunting, Pace, Trial
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
-OFTEN = {"snapshots": "15"}
+OFTEN, NEVER = {"snapshots": "15"}, {"snapshots": "0"}
 # Long leases without a margin for clocks: one that lasts a little too long overlaps with the next.
 TIGHT = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
 LONG = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}  # cycles that outlast these
 # One fault after the other, each before the log has got over the last one.
 RELAY = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
+SOON = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
 ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 # Faults that last for longer than the shard may stand still. With one that nodes do not notice,
 # replicas go on, too.
-LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 7.0, "rate": 40.0}
+LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 GOES_ON = {"max_unavailable_s": 1.6}
 ALL_GO_ON = {**GOES_ON, "write_concern": "wait=2"}
 
@@ -33,23 +34,28 @@ HUNTING = Hunting(
         Trial(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
         Trial(nemesis="move-slots", nodes=4, options=TWO, workloads=(*BOTH, "messages", "queue")),
         # A primary loses its place while clients use it.
-        Trial(nemesis="partition-log", workloads=(*BOTH, "messages")),
-        Trial(nemesis="partition-log", options=TIGHT, workloads=REGISTER, paced=LONG),
+        Trial(nemesis="partition-log", workloads=("replica-reads", "messages")),
+        Trial(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
         Trial(nemesis="partition-acks", workloads=REGISTER),
         Trial(nemesis="slow,partition-one-way", options=TIGHT, workloads=REGISTER, paced=LONG),
-        Trial(nemesis="clock-jump,partition-log", workloads=("ttl", "register")),
+        Trial(nemesis="clock-jump,partition-log", workloads=("ttl",)),
+        Trial(nemesis="partition-log,clock-jump", options=TIGHT, workloads=COUNTER, paced=SOON),
         Trial(nemesis="pause-and-kill", workloads=REGISTER),
-        Trial(nemesis="pause", workloads=REGISTER),
-        Trial(nemesis="ambush,failover", workloads=(*REGISTER, *DIALOGUES), paced=RELAY),
+        Trial(nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}),
+        Trial(nemesis="failover,restart", options=NEVER, workloads=COUNTER, paced=SOON),
+        Trial(nemesis="ambush,failover", workloads=REGISTER, paced=RELAY),
         # A replica falls behind, or begins anew.
         Trial(nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")),
-        Trial(nemesis="restart", options=OFTEN, workloads=("replica-reads", "ttl"), paced=RELAY),
-        Trial(nemesis="damage-snapshot", workloads=("ttl",)),
+        Trial(nemesis="restart", options=OFTEN, workloads=("replica-reads", *DIALOGUES),
+              paced={"interval_s": 0.3, "time_limit_s": 3.0}),
+        Trial(nemesis="damage-snapshot", workloads=("set",),
+              paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0}),
         # The log gets another leader, which may lack something.
         Trial(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
+        Trial(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
         Trial(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
         Trial(nemesis="split-and-kill", workloads=REGISTER),
-        Trial(nemesis="slow-disk,power-all", options=OFTEN, workloads=REGISTER),
+        Trial(nemesis="slow-disk,power-all", options=OFTEN, workloads=("set", "replica-reads")),
         Trial(nemesis="partition-azs,power-all"),
         Trial(nemesis="damage", workloads=REGISTER),
         # What is tolerated does not stop the shard for long.

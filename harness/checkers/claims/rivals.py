@@ -1,0 +1,34 @@
+"""One primary at a time."""
+
+from __future__ import annotations
+
+from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.verdict import Verdict
+from harness.history.events import RivalsSeen
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+
+TWO = "reads were answered by a primary whose successor already served"
+
+
+class OnePrimary:
+    """The claim that a primary answers no read that is sent after its successor has answered one.
+    See `harness.probes.rivals`."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        seen = [event.what for event in recorded.events.of(RivalsSeen)]
+        findings = Findings(recorded)
+        for each in seen:
+            for rival in each.served:
+                findings.add(
+                    TWO,
+                    f"{rival.old} answered {rival.how} as the primary at {seconds(rival.time)}, "
+                    f"and {rival.new} had done so since {seconds(rival.since)}",
+                    [],
+                )
+            findings.counts[TWO] += each.count - len(each.served)
+        asked = sum(each.asked for each in seen)
+        if findings:
+            return findings.verdict({"takeovers": asked})
+        why = f"in {counted(asked, 'takeover')} the old primary no longer served"
+        return Verdict(valid=True, why=why, evidence={"takeovers": asked})
