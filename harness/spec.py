@@ -217,19 +217,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 self.rate == 0 or 0.001 <= self.rate <= 1e9,
                 "--rate must be 0, or between 0.001 and 1e9 a second",
             ),
-            (0 < self.time_limit_s <= 1e6, "--time-limit must be between 0 and 1e6 seconds"),
-            (
-                self.interval_s is None or 0 < self.interval_s <= 1e6,
-                "--interval must be between 0 and 1e6 seconds",
-            ),
-            (
-                self.rest_s is None or 0 <= self.rest_s <= 1e6,
-                "--rest must be between 0 and 1e6 seconds",
-            ),
-            (
-                self.timeout_s is None or 0.01 <= self.timeout_s <= 1e4,
-                "--timeout must be between 0.01 and 1e4 seconds",
-            ),
+            *self._checks_of_times(),
             (
                 self.clients != "stubborn" or self.concurrency > 2,
                 "--clients stubborn needs --concurrency 3 or more: some stay, others do not",
@@ -276,6 +264,23 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         for holds, message in checks:
             if not holds:
                 raise UsageError(message)
+
+    def _checks_of_times(self) -> list[tuple[bool, str]]:
+        return [
+            (0 < self.time_limit_s <= 1e6, "--time-limit must be between 0 and 1e6 seconds"),
+            (
+                self.interval_s is None or 0 < self.interval_s <= 1e6,
+                "--interval must be between 0 and 1e6 seconds",
+            ),
+            (
+                self.rest_s is None or 0 <= self.rest_s <= 1e6,
+                "--rest must be between 0 and 1e6 seconds",
+            ),
+            (
+                self.timeout_s is None or 0.01 <= self.timeout_s <= 1e4,
+                "--timeout must be between 0.01 and 1e4 seconds",
+            ),
+        ]
 
     @property
     def is_recorded(self) -> bool:

@@ -31,10 +31,15 @@ HEARD_NS = 5 * 10**8
 AT_LEAST, AT_MOST = SLOTS // 8, 2 * SLOTS // 3  # up to all slots of a shard
 
 
-class SlotsArguments(TypedDict):
-    """Which slots move where. `slot`: one of them, unless none near it has keys; `count`: as many
-    as its shard has around it, at most; `to`: which of the other shards, in their order, gets
-    them."""
+class Aimed(TypedDict, total=False):
+    """`aimed`: the range goes where keys are; else it is just as it is given."""
+
+    aimed: bool
+
+
+class SlotsArguments(Aimed):
+    """Which slots move where. `slot`: one of them; `count`: as many as its shard has around it, at
+    most; `to`: which of the other shards, in their order, gets them."""
 
     slot: Annotated[int, Meta(ge=0, lt=SLOTS)]
     count: Annotated[int, Meta(ge=1, le=SLOTS)]
@@ -68,6 +73,7 @@ def drawn_move(chance: DrawContext, system: System[Any, MovesSlots]) -> Argument
         "slot": chance.rng.randrange(SLOTS),
         "count": chance.rng.randint(AT_LEAST, AT_MOST),
         "to": chance.rng.randrange(max(1, len(system.target.topology().shards) - 1)),
+        "aimed": True,
     }
 
 
@@ -75,13 +81,13 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
     """Return the move that arguments denote now. `to`: the shard that gets the slots, instead of
     the one in the arguments. Raises `Skipped`."""
     slot, half = arguments["slot"], arguments["count"] // 2
-    used = sorted({slot_of(key) for key in system.keys})
-    nearest = min(used, key=lambda each: abs(each - slot), default=slot)
-    its = system.target.topology().shards
-    if abs(nearest - slot) >= half or not any(s.serves(slot) and s.serves(nearest) for s in its):
-        slot = nearest
     # A shard that another fault has founded must be empty when that is healed.
     shards = [s for s in system.target.topology().shards if s.name not in system.borrowed]
+    slots = sorted({slot_of(key) for key in system.keys}) if arguments.get("aimed") else []
+    used = [each for each in slots if any(shard.serves(each) for shard in shards)]
+    nearest = min(used, key=lambda each: abs(each - slot), default=slot)
+    if abs(nearest - slot) >= half or not any(s.serves(slot) and s.serves(nearest) for s in shards):
+        slot = nearest
     owner = next((shard for shard in shards if shard.serves(slot)), None)
     if owner is None:
         raise Skipped(f"slot {slot} belongs to no shard that stays")

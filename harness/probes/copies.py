@@ -330,7 +330,7 @@ async def _looks(
     first: _Seen | None = None
     for look in range(1, LOOKS_MAX + 1):
         seen = await _look(nodes, primary, replicas, looked)
-        first, differences = first or seen, seen.lingering or seen.differences
+        first, differences = first or seen, seen.lingering | seen.differences
         same = same + 1 if differences == before else 1
         before = differences
         if not differences or same >= LOOKS or seen.lingering:
@@ -378,10 +378,10 @@ async def _look(
     nodes: dict[str, _Node], primary: str, replicas: Sequence[str], keys: Sequence[str]
 ) -> _Seen:
     at = {name: await nodes[name].held(keys) for name in replicas}
-    lingering = await _lingering(nodes[replicas[0]], at[replicas[0]])
+    lingering = {name: await _lingering(nodes[name], at[name]) for name in replicas}
     at[primary] = await nodes[primary].held(keys)
-    for name in replicas if lingering is not None else ():  # time has passed
-        at[name] = await nodes[name].held(keys)
+    if any(its is not None for its in lingering.values()):  # time has passed
+        at |= {name: await nodes[name].held(keys) for name in replicas}
     now_ms = max([await nodes[name].time_ms() for name in (primary, *replicas)])
     exact = all(node.exact for node in nodes.values())
     differences: _Differences = {}
@@ -403,11 +403,9 @@ async def _look(
     groups = sum(len(held.consumers) for held in at[primary].values())
     held = len(at[primary])
     kept = {
-        (replicas[0], key): (
-            "nothing",
-            f"{its.words(None)}, {now_ms - (its.deadline_ms or 0)} ms ago",
-        )
-        for key, its in (lingering or {}).items()
+        (name, key): ("nothing", f"{its.words(None)}, {now_ms - (its.deadline_ms or 0)} ms ago")
+        for name in replicas
+        for key, its in (lingering[name] or {}).items()
         if key not in at[primary]
     }
     return _Seen(differences, held, groups, consumers, len(late), max(late, default=0), kept)
@@ -421,11 +419,14 @@ async def _lingering(replica: _Node, held: dict[str, _Held]) -> dict[str, _Held]
     if not left:
         return None
     same = 0
-    while left and same < LOOKS:
+    for _ in range(LOOKS_MAX):
         await asyncio.sleep(PAUSE_S)
-        before, left = left, await replica.held(list(left))
+        before, held = left, await replica.held(list(left))
+        left = {key: its for key, its in before.items() if held.get(key) == its}
         same = same + 1 if left == before else 0
-    return left
+        if not left or same == LOOKS:
+            return left
+    return {}  # they go, though slowly
 
 
 def _expired(held: _Held | None, now_ms: int) -> bool:

@@ -49,7 +49,9 @@ class Rivals:
         tasks = [self._watching, *self._asking.values()]
         for task in tasks:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        for ended in await asyncio.gather(*tasks, return_exceptions=True):
+            if isinstance(ended, Exception):  # it would pass for a primary that does not serve
+                raise ended
         seen = RivalsSeen(
             asked=self._asked, count=len(self._served), served=self._served[:TOLD_MAX]
         )

@@ -318,16 +318,17 @@ def completed(
             takes = ", ".join(sorted(names)) or "no arguments"
             raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
     whole = given
-    if names - set(given):
-        chance = DrawContext(rng=rng, together=(fault,))
-        whole = {**fault.draw(chance, system), **given}
+    optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
+    if names - optional - set(given):
+        drawn = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
+        whole = {name: its for name, its in drawn.items() if name not in optional} | given
     if fault.takes is Grudges and len(given) == 1:
         raise UsageError(f"{where}: give kind and grudge, or neither, or a fault partition-KIND")
     try:
         msgspec.convert(whole, fault.takes)
         for name, hint in get_type_hints(fault.takes, include_extras=True).items():
             for meta in getattr(hint, "__metadata__", ()):
-                if isinstance(meta, msgspec.Meta) and meta.extra:
+                if isinstance(meta, msgspec.Meta) and meta.extra and name in whole:
                     meta.extra["check"](whole[name], system)
     except (msgspec.ValidationError, UsageError) as e:
         raise UsageError(f"{where}: {e}") from e

@@ -18,6 +18,8 @@ import redis.exceptions as rx
 from harness.clients import DEFINITE_CODES, ConnectFailed, Lender, RedisConnection, error_code
 from harness.history.dialogues import (
     ANSWER,
+    ELSEWHERE,
+    KEYS,
     MOVE,
     PAUSE,
     REFUSED,
@@ -29,7 +31,8 @@ from harness.history.dialogues import (
 from harness.topology import Shard
 
 REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
-NOT_LOCAL: Final = "non local key"  # a script has named one of another shard
+# Other errors that say so: a script has named a key of another shard; a command was renamed.
+REFUSING: Final = ("non local key", "unknown command")
 PATIENCE_S: Final = 0.7  # for a reply
 LOOK_S: Final = 0.02  # between two looks at who the primary is
 LONGEST_S: Final = 3.0  # of a dialogue
@@ -163,8 +166,9 @@ class Player:
         if not step.script:
             return commands[0]
         named = (word for words in step.commands for word in words if isinstance(word, str))
-        keys = [self._names[word] for word in dict.fromkeys(named) if word in self._names]
-        keys = [] if step.script == "undeclared" else keys
+        own = [word for word in dict.fromkeys(named) if word in self._names] or KEYS[:1]
+        # Never none: a server may take such a script for long work, and get a long lease for it.
+        keys = [self._names[key] for key in ([ELSEWHERE] if step.script == "undeclared" else own)]
         text = _script([len(words) for words in commands], loop=step.script == "loop")
         return ["EVAL", text, str(len(keys)), *keys, *(w for words in commands for w in words)]
 
@@ -191,7 +195,7 @@ class Player:
         if not isinstance(reply, Exception):
             return reply
         code = error_code(reply)
-        if code in REFUSALS or NOT_LOCAL in str(reply):
+        if code in REFUSALS or any(text in str(reply) for text in REFUSING):
             self.error, line.is_spoilt = f"{code} {reply}", True
             return {"error": REFUSED}
         return {"error": code}

@@ -20,7 +20,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.dialogues import ExplainedDialogues
+from harness.checkers.claims.dialogue_actions import FLUSHES
+from harness.checkers.claims.dialogues import ExplainedDialogues, UnlikeInDialogues
 from harness.checkers.verdict import Checker
 from harness.clients import Form, RedisConnection, WrongReply
 from harness.errors import UsageError
@@ -120,9 +121,10 @@ class Dialogues:
         return None  # each dialogue ends with a look at its keys
 
     def claims(self) -> dict[str, Checker]:
-        logged = "log" in self._options.promises
+        explained = ExplainedDialogues(self._model, logged="log" in self._options.promises)
         return {
-            "dialogues": ExplainedDialogues(self._model, logged=logged),
+            "dialogues": explained,
+            "unlike-the-model": UnlikeInDialogues(explained),
             **log_claims(self, self._options),
         }
 
@@ -144,7 +146,9 @@ class Dialogues:
             for step, its in zip(steps, player.heard, strict=True)
             if its is not None and its.answered is not None
         ]
-        if not any(_is_data(step, reply) for step, reply in answered):
+        sent = [step for step, its in zip(steps, player.heard, strict=True) if its is not None]
+        flushes = any(step.name in FLUSHES for step in sent)  # others must know where it went
+        if not (flushes or any(_is_data(step, reply) for step, reply in answered)):
             is_open = any(its is not None and its.answered is None for its in player.heard)
             return op.completed("info" if is_open else "fail", error=player.error[:160])
         roles = [reply for step, reply in answered if step.name == "ROLE"]

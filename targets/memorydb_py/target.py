@@ -37,7 +37,6 @@ from targets.memorydb_py.invariants import BROKEN
 from targets.memorydb_py.log.inspect import AzCopies, NewLogs
 from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
-from targets.memorydb_py.node.shard import TOOK_OVER
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET, Parts
 from targets.memorydb_py.specs import SNAPSHOTTER, Specs
@@ -64,7 +63,7 @@ class MemoryDB(OperatorCommands):
         {"links", "processes", "disks", "roles", "clock-rate"}
     )
     hands_over = marks_points = True
-    takeover_point = TOOK_OVER
+    takeover_point = "a replica took over from an earlier primary"
     azs: Sequence[str] = AZS
     alarms: Sequence[str] = ("Traceback (most recent call last)",)
     damage: Sequence[str] = ("the checksum before", "the store is set aside")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from harness.history.record import Plan, PlannedFault
 from harness.nemesis.move_slots import Move, chosen
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -12,15 +13,23 @@ from harness.topology import slot_of
 MANY = [f"key {n}" for n in range(200)]
 
 
-def move(keys: list[str], slot: int, count: int) -> Move:
+def move(keys: list[str], slot: int, count: int, aimed: bool = True) -> Move:
     spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
     system = assemble(spec, Path("/nonexistent")).system
     system.keys.update(dict.fromkeys(keys))
-    return chosen(system, {"slot": slot, "count": count, "to": 0})
+    return chosen(system, {"slot": slot, "count": count, "to": 0, "aimed": aimed})
 
 
 def test_without_keys_the_range_is_the_one_that_was_drawn() -> None:
     assert move([], 3000, 2000) == Move(2000, 3999, "s1", "s2")
+
+
+def test_a_plan_that_names_slots_gets_them(tmp_path: Path) -> None:
+    assert move(MANY, 3000, 2000, aimed=False) == Move(2000, 3999, "s1", "s2")
+    spec = Spec(target="memorydb", environment="simulated", nodes=4, options={"shards": "2"})
+    for given in ({"slot": 1, "count": 9, "to": 0}, {"slot": 1}):
+        plan = Plan(faults=(PlannedFault(fault="move-slots", at_s=1, until_s=2, arguments=given),))
+        assert "aimed" not in assemble(spec, tmp_path, plan=plan).plan.faults[0].arguments
 
 
 def test_a_range_begins_and_ends_with_slots_that_have_keys() -> None:

@@ -10,6 +10,7 @@ from harness import campaign
 from harness.checkers.claims.dialogues import EARLY, WRONG
 from harness.errors import UsageError
 from harness.history.record import Results
+from harness.points import listening
 from harness.results import plan_run
 from harness.spec import Spec
 
@@ -37,6 +38,16 @@ def test_a_bug_is_found_and_its_absence_too(
     right = run(tmp_path, **given)
     assert right.valid is True, right.why
     assert right.claims["dialogues"].evidence["replies"] > 500
+
+
+def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(tmp_path: Path) -> None:
+    """With one, no other node could take over for the rest of a short run."""
+    with listening() as reached:
+        run(tmp_path, **SIMULATED | {"time_limit_s": 1.5})
+    assert "long work waited for a longer lease" not in reached
+    with listening() as reached:
+        run(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
+    assert "long work waited for a longer lease" in reached
 
 
 @pytest.mark.parametrize("given", [{"timeout_s": 1.0}, {"write_concern": "wait=1"}], ids=str)

@@ -179,7 +179,13 @@ def unlike_the_model(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
 
 def told(words: Any) -> str:
     """Return a command as people read it; of bytes that are given by rule, the rule."""
-    return " ".join(word if isinstance(word, str) else told(map(repr, word)) for word in words)
+    return " ".join(
+        _word(word) if isinstance(word, str) else told(map(repr, word)) for word in words
+    )
+
+
+def _word(text: str) -> str:
+    return text if text and text.isprintable() else repr(text)
 
 
 def error_in(seen: Any) -> str | None:
@@ -195,4 +201,4 @@ def shown(seen: Any) -> str:
     """Return a reply as people read it."""
     if error := error_in(seen):
         return f"the error {error}"
-    return "nil" if seen is None else str(seen)[:80]
+    return "nil" if seen is None else _word(str(seen)[:80])

@@ -34,6 +34,7 @@ class Action(NamedTuple):
     commands: tuple[Any, ...] = ()
     replies: tuple[Any, ...] = ()
     is_late: bool = False
+    is_script: bool = False
 
     @property
     def flushes(self) -> bool:
@@ -99,7 +100,7 @@ class _Line:
         elif step.script:
             if error is not None:
                 raise Impossible(at, "an array: its calls catch their errors")
-            self._add(action, step.commands, _of_script(its.reply))
+            self._add(action._replace(is_script=True), step.commands, _of_script(its.reply))
         else:
             self._add(action, step.commands, {"of": [its.reply]})
 

@@ -61,7 +61,9 @@ class TooHard(Exception):
 
 
 class Search:
-    """`expected`: by step, replies that the model gave in the place of the one that was heard."""
+    """`expected`: by step, replies that the model gave in the place of the one that was heard.
+    `unlike`: the steps whose replies were left out, as the model may be wrong about this server.
+    `wrote`: whether a write was answered."""
 
     def __init__(
         self, model: Any, lines: Sequence[Sequence[Action]], others: Sequence[Action],
@@ -69,9 +71,14 @@ class Search:
     ) -> None:  # fmt: skip
         """`others`: flushes of other dialogues, each of which may have reached this shard."""
         self.expected: dict[int, dict[Any, None]] = {}
+        self.unlike: dict[int, None] = {}
+        self.wrote = False
         self._model = model
+        self._could: dict[tuple[Any, Any], bool] = {}
         self._own = len(lines)
-        self._lines = [*lines, *([action] for action in others)]
+        # Those without an answer differ only in when they were sent: earlier ones can go first.
+        unanswered = sorted((a for a in others if a.answered is None), key=lambda a: a.sent)
+        self._lines = [*lines, unanswered, *([a] for a in others if a.answered is not None)]
         self._at = circumstances
 
     def succeeds(self) -> bool:
@@ -117,7 +124,9 @@ class Search:
             guard = before.guards[line]
             if action.kind == "watch":
                 keys = guard.keys | {key.encode() for key in action.commands}
-                yield _guarded(before, line, guard._replace(keys=keys)), at
+                # Before Redis 7.0 a key that had expired counts as changed when it is deleted.
+                unswept = before.data != place.data and not self._model.is_engine
+                yield _guarded(before, line, Guard(keys, max(guard.state, MAYBE * unswept))), at
             elif action.kind in ("unwatch", "doubt"):
                 yield _guarded(before, line, Guard(state=action.kind == "doubt")), at
             elif action.kind == "nil":
@@ -177,6 +186,7 @@ class Search:
                 moment = max(moment, action.sent + round(waits * FAST_CLOCK))
         for after in places:
             wrote = after.data != place.data
+            self.wrote |= wrote and action.answered is not None and not action.flushes
             yield after, max(moment, self._at.durable(action.sent)) if wrote else moment
 
     def _one(self, place: Place, action: Action, words: Any, reply: Any) -> Iterator[Place]:
@@ -188,11 +198,11 @@ class Search:
         # A replica shows keys until the primary has deleted them, whatever the time is.
         called = began_ms - model.slack_ms if action.is_late else began_ms + action.sent // 1000
         returned = None if action.answered is None else began_ms + action.answered // 1000 + 2
-        known = reply != UNKNOWN and (model.is_engine or model.could_answer(words, reply))
         fits = False
         for variant in _variants(words, reply) if action.kind == "do" else [words]:
-            value = variant, reply if known else None, called, returned
-            after = model.step(place.data, "write", value, known)
+            after = model.step(
+                place.data, "write", (variant, reply, called, returned), reply != UNKNOWN
+            )
             for data in () if after is INCONSISTENT else getattr(after, "states", [after]):
                 fits = True
                 yield self._written(place, data, words)
@@ -201,8 +211,20 @@ class Search:
         expected = model.answer(place.data, words, (called,))
         if reply is None and _waits_us(words) is not None and error_in(expected):
             yield place  # the key got another type while the command waited
+        elif action.is_script and error_in(reply) == "ERR" and not model.is_engine:
+            yield place  # Redis has no other code there for what it refuses, as by an ACL
+        elif not model.is_engine and self._is_unlike(action, words, reply):
+            yield from self._one(place, action, words, UNKNOWN)
         else:
             self._expect(action, (words, expected))
+
+    def _is_unlike(self, action: Action, words: Any, reply: Any) -> bool:
+        """Return whether a reply is of a kind that its command has in no state."""
+        if (words, reply) not in self._could:
+            self._could[words, reply] = self._model.could_answer(words, reply)
+        if not self._could[words, reply]:
+            self.unlike[action.step] = None
+        return not self._could[words, reply]
 
     def _written(self, place: Place, data: Any, words: Any) -> Place:
         """Return the place after a command. One that may write may count as a change for those who

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from harness.checkers.claims.commands import shown, told
+from harness.checkers.claims.commands import UNLIKE, shown, told
 from harness.checkers.claims.dialogue_actions import (
     FLUSHES,
     UNKNOWN,
-    Action,
     Impossible,
     actions_of,
 )
+from harness.checkers.claims.dialogue_flushes import Flushes
 from harness.checkers.claims.dialogue_search import Circumstances, Search, TooHard
 from harness.checkers.claims.durable import SlowSyncs
 from harness.checkers.claims.expiry import ClockErrors
@@ -22,7 +21,7 @@ from harness.checkers.claims.findings import Findings, Row, seconds
 from harness.checkers.claims.promotions import terms_of_primaries
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
-from harness.history.dialogues import Heard, Step, steps_of, transcript_of
+from harness.history.dialogues import Heard, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
@@ -30,23 +29,24 @@ WRONG: Final = "replies contradict what was said before in a dialogue"
 EARLY: Final = "replies show a write before it can be durable"
 HARD_PERCENT: Final = 5  # of the dialogues may be too hard for the search
 
-Flush = tuple[int, int, int | None]  # by which operation; when it was sent, and answered, in ns
-
 
 class ExplainedDialogues:
     """The claim that one server could have given the replies of each dialogue. `logged`: it
-    promises that what it shows is durable."""
+    promises that what it shows is durable. `unlike`: replies that were left out, see
+    `UnlikeInDialogues`."""
 
     def __init__(self, model: Any, *, logged: bool) -> None:
         self._model = model
         self._logged = logged
+        self.unlike: Findings | None = None
 
     def check(self, recorded: Recorded, /) -> Verdict:
         self._model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
         syncs, findings = SlowSyncs(recorded), Findings(recorded)
         calm_until = _calm_until(recorded, syncs)
-        flushes = [flush for pair in recorded.pairs for flush in _flushes(pair)]
-        judged = hard = replies = 0
+        flushes = Flushes(recorded)
+        self.unlike = Findings(recorded)
+        judged = hard = replies = wrote = 0
         for pair in recorded.pairs:
             if pair.type != "ok" or pair.value[1].get("demoted"):
                 continue
@@ -54,7 +54,7 @@ class ExplainedDialogues:
                 self._model, pair, flushes, syncs if self._logged else None, calm_until
             )
             try:
-                dialogue.judge(findings)
+                wrote += dialogue.judge(findings, self.unlike)
             except TooHard:
                 hard += 1
                 continue
@@ -63,12 +63,27 @@ class ExplainedDialogues:
         evidence = {"dialogues": judged, "replies": replies, "undecided": hard}
         if findings:
             return findings.verdict(evidence)
-        if not judged or hard * 100 > (judged + hard) * HARD_PERCENT:
-            why = f"{hard} dialogues had too many orders" if hard else "no dialogue could be judged"
+        if not wrote or hard * 100 > (judged + hard) * HARD_PERCENT:
+            why = f"{hard} dialogues had too many orders" if hard else "no dialogue had a write"
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
         why = f"one server could have given the {replies} replies of {judged} dialogues"
         why += f"; {hard} more had too many orders" if hard else ""
         return Verdict(valid=True, why=why, evidence=evidence)
+
+
+class UnlikeInDialogues:
+    """Tells the replies that `dialogues` left out, as their commands have none of their kind in any
+    state of the server's version: they are measured, as the model may be wrong."""
+
+    def __init__(self, dialogues: ExplainedDialogues) -> None:
+        self._dialogues = dialogues
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        if not self._dialogues.unlike:
+            return Verdict(valid=True, judged=False, why="no reply had to be left out")
+        verdict = self._dialogues.unlike.verdict({})
+        verdict.judged, verdict.valid = False, UNDECIDED
+        return verdict
 
 
 def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
@@ -82,33 +97,11 @@ def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     return min(times, default=recorded.ended_at)
 
 
-def _flushes(pair: Pair) -> Iterator[Flush]:
-    """Yield the times of a dialogue in which it may have deleted the keys of others."""
-    steps = [] if pair.type == "fail" else steps_of(pair.invoke.value)
-    places = [at for at, step in enumerate(steps) if step.commands and step.name in FLUSHES]
-    for at in places:
-        if pair.type != "ok" or pair.done is None:
-            yield pair.invoke.index, pair.invoke.time, None
-            continue
-        transcript = transcript_of(pair.value)
-        began = pair.done.time - transcript.took * 1000
-        its = transcript.heard[next(n for n in range(at, len(steps)) if not _is_queued(steps, n))]
-        if its is not None:
-            answered = None if its.answered is None else began + (its.answered + 1) * 1000
-            yield pair.invoke.index, began + (its.sent - 1) * 1000, answered
-
-
-def _is_queued(steps: Sequence[Step], at: int) -> bool:
-    """Return whether a step is between MULTI and EXEC."""
-    own = (s.name for s in reversed(steps[: at + 1]) if s.line == steps[at].line)
-    return next((name for name in own if name in ("MULTI", "EXEC", "DISCARD")), "") == "MULTI"
-
-
 class _Dialogue:
     """One that was answered. `answered`: its steps that were, by the time of that."""
 
     def __init__(
-        self, model: Any, pair: Pair, flushes: Sequence[Flush], syncs: SlowSyncs | None,
+        self, model: Any, pair: Pair, flushes: Flushes, syncs: SlowSyncs | None,
         calm_until: int,
     ) -> None:  # fmt: skip
         """`syncs`: if what is shown must be durable."""
@@ -117,29 +110,29 @@ class _Dialogue:
         self._pair = pair
         self._syncs = syncs
         self._steps, self._transcript = steps_of(pair.invoke.value), transcript_of(pair.value)
-        self._began = began = pair.done.time - self._transcript.took * 1000
+        self._began = pair.done.time - self._transcript.took * 1000
         self._is_calm = pair.done.time < calm_until
-        self._flushes = [
-            Action("do", -1, (sent - began) // 1000,
-                   None if answered is None else (answered - began) // 1000 + 1,
-                   ((FLUSHES[0],),), (UNKNOWN,))
-            for by, sent, answered in flushes
-            if by != pair.invoke.index and sent <= pair.done.time
-            if answered is None or answered >= began
-        ]  # fmt: skip
+        self._flushes = flushes.beside(pair, self._transcript)
         self._heard = {at: its for at, its in enumerate(self._transcript.heard) if its is not None}
         times = {at: its.answered for at, its in self._heard.items() if its.answered is not None}
         self.answered = sorted(times, key=lambda at: (times[at], at))
 
-    def judge(self, findings: Findings) -> None:
-        """Add the first reply that no order explains, if there is one. Raises `TooHard`."""
-        count = len(self.answered)
+    def judge(self, findings: Findings, unlike: Findings) -> bool:
+        """Add the first reply that no order explains, if there is one, and those that were left
+        out. Return whether a write was answered. Raises `TooHard`."""
         try:
-            if self._search(count).succeeds():
-                return
+            search = self._search(len(self.answered))
         except Impossible as e:
             self._tell(findings, WRONG, e.step, f"; it had to be {e.expected}")
-            return
+            return False
+        if not search.succeeds():
+            self._explain(findings)
+        for at in search.unlike:
+            self._tell(unlike, UNLIKE, at, ", which no state explains")
+        return search.wrote
+
+    def _explain(self, findings: Findings) -> None:
+        count = len(self.answered)
         enough = bisect_left(range(count), True, key=lambda n: not self._search(n).succeeds())
         at, at_any_time = self.answered[enough - 1], self._search(enough, timed=False)
         if at_any_time.succeeds():

@@ -33,8 +33,6 @@ WATCH_S = 0.02
 HAND_OVER_S = 5.0
 LONG_BYTES = 8 << 20  # under way, behind which a renewal takes long
 
-TOOK_OVER = "a replica took over from an earlier primary"
-
 Role = Literal["replica", "primary", "releasing"]
 
 
@@ -111,7 +109,7 @@ class Shard:
         self.log.unfollow()
         entry, progress = won.entry, self.progress
         if entry.first > 1:
-            sometimes(TOOK_OVER)
+            sometimes("a replica took over from an earlier primary")  # `takeover_point`
         if progress.n < entry.last:
             progress.add(entry)
         progress.generation += 1

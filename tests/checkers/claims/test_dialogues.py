@@ -54,7 +54,13 @@ def dialogue(number: int, text: str, **more: Any) -> list[Op]:
     ]
 
 
-def judged(*texts: str, fault: FaultBegan | None = None, logged: bool = True, **more) -> Verdict:
+def judged(
+    *texts: str,
+    fault: FaultBegan | None = None,
+    logged: bool = True,
+    server: str = "memorydb_py",
+    **more,
+) -> Verdict:
     ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
     if fault is not None:
         ops += events.operations(fault, None, 0, 0)
@@ -63,7 +69,7 @@ def judged(*texts: str, fault: FaultBegan | None = None, logged: bool = True, **
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    claim = ExplainedDialogues(model_of("memorydb_py"), logged=logged)
+    claim = ExplainedDialogues(model_of(server), logged=logged)
     return claim.check(Recorded(History(ops), record(clock_error_ms=1)))
 
 
@@ -86,10 +92,11 @@ CASES = {
     "a read during a write": ("a 0-9 SET k 1 => OK\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
     "a pipeline keeps its order": ("a 0-9 SET k 1 => OK\na 0-9 GET k => {}", ["1"], ["nil"]),
     "a write without a reply": (
-        "a 0- SET k 1\nb 2-3 GET k => 1\nb 4-5 GET k => {}", ["1"], ["nil"]),
-    "it may never happen": ("a 0- SET k 1\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
+        "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => 1\nb 4-5 GET k => {}", ["1"], ["nil"]),
+    "it may never happen": (
+        "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
     "what is refused is not done": (
-        f"x 0-1 SET k 1 => !{REFUSED}\nb 2-3 GET k => {{}}", ["nil"], ["1"]),
+        f"a 0-1 SET l 1 => OK\nx 0-1 SET k 1 => !{REFUSED}\nb 2-3 GET k => {{}}", ["nil"], ["1"]),
     "a stranger refuses or knows": (
         "a 0-1 SET k 1 => OK\nx 2-3 EVAL GET k => <{}>", [f"!{REFUSED}", "1"], ["nil"]),
     "a replica is behind, but never goes back": (
@@ -103,7 +110,8 @@ CASES = {
         WATCHED.format("a 4-5 GET k => 1", "{}"), ["150-151 EXEC => nil"],
         ["150-151 EXEC => <nil>"]),
     "a command that was not queued": (
-        "a 0-1 MULTI => OK\na 0-1 GET => !ERR\na 0-1 GET k => QUEUED\na 0-1 EXEC => {}",
+        "b 0-1 SET l 1 => OK\na 0-1 MULTI => OK\na 0-1 GET => !ERR\n"
+        "a 0-1 GET k => QUEUED\na 0-1 EXEC => {}",
         ["!EXECABORT"], ["<nil>"]),
     "a transaction is whole": (
         """a 0-9 MULTI => OK\na 0-9 SET k 1 => QUEUED\na 0-9 SET l 1 => QUEUED
@@ -111,7 +119,7 @@ CASES = {
     "who waits is woken": (
         "b {}\na 10-11 RPUSH l w => :1", ["0-11 BLPOP k l 0.1 => [l,w]"],
         ["0-100 BLPOP k l 0.1 => nil"]),
-    "and waits for its time": ("b 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
+    "and waits for its time": ("a 0-1 SET l 1 => OK\nb 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
     "by the key that was written first": (
         """b 0-11 BLPOP k l 0.1 => {}\na 9-11 MULTI => OK\na 9-11 RPUSH l w => QUEUED
         a 9-11 RPUSH k v => QUEUED\na 9-11 EXEC => <:1;:1>""", ["[l,w]", "[k,v]"], ["[l,v]"]),
@@ -172,6 +180,29 @@ def test_flushall_may_have_gone_to_another_shard() -> None:
     text = "a 0-1 SET k 1 => OK\nb 2-3 FLUSHALL => OK\na 4-5 GET k => 1"
     assert judged(text).valid is False
     assert judged(text, several=True).valid is True
+
+
+def test_many_flushes_without_an_answer_do_not_make_the_search_hard() -> None:
+    wrong = "a 0-1 SET k 1 => OK\na 20-21 GET k => 2"
+    assert kinds(judged(wrong, *["a 10- FLUSHALL"] * 30)) == [WRONG]
+
+
+def test_without_a_write_nothing_is_proven() -> None:
+    assert judged(f"a 0-1 SET k 1 => !{REFUSED}\na 2-3 GET k => nil").valid == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a 0-1 SET k 1 => OK\na 2-3 EVAL SET k 2 => <!ERR>\na 4-5 GET k => 1",  # by an ACL
+        "a 0-1 SET k 1 PX 10 => OK\nb 30-31 WATCH k => OK\n"
+        "b 32-33 MULTI => OK\nb 32-33 EXEC => nil",
+        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # which `unlike-the-model` tells
+    ],
+)
+def test_what_other_servers_than_the_model_may_answer(text: str) -> None:
+    assert judged(text, server="redis 6.2").valid is True
+    assert judged(text).valid is False
 
 
 def test_a_node_that_was_demoted_need_not_know() -> None:
