@@ -25,8 +25,8 @@ Words = Sequence[Any]
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
     """Something that is sent on a line. `commands`: one, or those of a script. `script`: how that
-    is written: it declares its keys, or another one, or has a loop, too. `then_ms`: until the next step;
-    with 0 both go in one piece; `ANSWER`: until this one is answered."""
+    is written: it declares its keys, or another one, or has a loop, too. `then_ms`: until the next
+    step; with 0 both go in one piece; `ANSWER`: until this one is answered."""
 
     line: str
     commands: Sequence[Words]

@@ -47,7 +47,7 @@ BYTES_MAX: Final = 2400  # of the steps of the rounds, so that all fits into a l
 PAYLOAD_MAX: Final = 600
 LINES: Final = ("a", "b", "c")
 LATER_LINES: Final = ("def", "ghi", "jkl")  # after each wait for another primary
-ONLOOKERS: Final = "mno"  # each looks at one key where several have changed
+ONLOOKERS: Final = "mno"  # each looks at one of the keys that have changed
 LAST_LINE: Final = "z"
 RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
 APART_MS: Final = (15, 30, 45, 60, 80)  # and to another change: one is committed before the other
@@ -160,7 +160,9 @@ class Author:
             self._change(writer, wakes=next((its for its in begun.values() if its), ()))
             self._then(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
         changed = [key for key in KEYS if self._has_changed(key)]
-        for line, key in zip(ONLOOKERS, changed if changed[1:] else (), strict=False):
+        for line, key in zip(
+            ONLOOKERS, changed if changed[1:] or chance(rng, 40) else (), strict=False
+        ):
             self._steps.append(Step(line, [self._look(key)]))
         for line in others:
             self._go_on(line, begun[line])
@@ -239,7 +241,7 @@ class Author:
     def _expire(self, line: str) -> None:
         """Let a key expire, and go on before a server may have deleted it by itself."""
         key = self._key()
-        late_ms = EXPIRES_MS + self._rng.randint(1, 8)
+        late_ms = EXPIRES_MS + self._rng.randint(2, 14)
         self._steps.append(Step(line, [self._done(["PEXPIRE", key, str(EXPIRES_MS)])], late_ms))
         self._before = self._known
         self._done(["DEL", key])

@@ -33,12 +33,14 @@ _BLOCKING: Final = ("BLPOP", "BRPOP", "BLMOVE", "BZPOPMIN", "BZPOPMAX")
 class Circumstances(NamedTuple):
     """`began_ms`: the servers' time at 0 µs. `durable`: returns the earliest time at which a write
     is durable that was sent at a time. `is_calm`: no fault may have made a transaction fail, or
-    kept a client from its element. `several`: there are shards, which FLUSHALL does not reach."""
+    kept a client from its element. `several`: there are shards, which FLUSHALL does not reach.
+    `spare_ms`: by so much the model's deadlines are wider than the clocks need."""
 
     began_ms: int
     durable: Callable[[int], int]
     is_calm: bool
     several: bool
+    spare_ms: int
 
 
 class Guard(NamedTuple):
@@ -162,7 +164,8 @@ class Search:
         for item in place.data:
             if item.deadline is None or item.key not in keys:
                 continue
-            earliest, latest = ((ms - self._at.began_ms) * 1000 for ms in item.deadline)
+            earliest = (item.deadline[0] + self._at.spare_ms - self._at.began_ms) * 1000
+            latest = (item.deadline[1] - self._at.spare_ms - self._at.began_ms) * 1000
             if action.answered is not None and earliest > action.answered:
                 continue
             expired = [

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from harness.checkers.claims.commands import UNLIKE, shown, told
 from harness.checkers.claims.dialogue_actions import (
@@ -27,6 +27,7 @@ from harness.history.recorded import Recorded
 
 WRONG: Final = "replies contradict what was said before in a dialogue"
 EARLY: Final = "replies show a write before it can be durable"
+ROUNDED_MS: Final = 3  # all that a simulated clock errs by without a fault
 HARD_PERCENT: Final = 5  # of the dialogues may be too hard for the search
 
 
@@ -41,18 +42,19 @@ class ExplainedDialogues:
         self.unlike: Findings | None = None
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        self._model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
-        syncs, findings = SlowSyncs(recorded), Findings(recorded)
-        calm_until = _calm_until(recorded, syncs)
-        flushes = Flushes(recorded)
+        clocks, syncs, findings = ClockErrors(recorded), SlowSyncs(recorded), Findings(recorded)
+        self._model.slack_ms = math.ceil(clocks.since(0) / 1e6)
+        is_simulated = recorded.record is not None and recorded.record.environment.simulated
+        run = _Run(
+            Flushes(recorded), syncs if self._logged else None, _calm_until(recorded, syncs),
+            max(0, clocks.usual // 10**6 - ROUNDED_MS) if is_simulated else 0,
+        )  # fmt: skip
         self.unlike = Findings(recorded)
         judged = hard = replies = wrote = 0
         for pair in recorded.pairs:
             if pair.type != "ok" or pair.value[1].get("demoted"):
                 continue
-            dialogue = _Dialogue(
-                self._model, pair, flushes, syncs if self._logged else None, calm_until
-            )
+            dialogue = _Dialogue(self._model, pair, run)
             try:
                 wrote += dialogue.judge(findings, self.unlike)
             except TooHard:
@@ -97,22 +99,28 @@ def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     return min(times, default=recorded.ended_at)
 
 
+class _Run(NamedTuple):
+    """What the dialogues of a run have in common. `syncs`: if what is shown must be durable.
+    `calm_until`: in ns. `spare_ms`: see `Circumstances`."""
+
+    flushes: Flushes
+    syncs: SlowSyncs | None
+    calm_until: int
+    spare_ms: int
+
+
 class _Dialogue:
     """One that was answered. `answered`: its steps that were, by the time of that."""
 
-    def __init__(
-        self, model: Any, pair: Pair, flushes: Flushes, syncs: SlowSyncs | None,
-        calm_until: int,
-    ) -> None:  # fmt: skip
-        """`syncs`: if what is shown must be durable."""
+    def __init__(self, model: Any, pair: Pair, run: _Run) -> None:
         assert pair.done is not None
         self._model = model
         self._pair = pair
-        self._syncs = syncs
+        self._syncs, self._spare_ms = run.syncs, run.spare_ms
         self._steps, self._transcript = steps_of(pair.invoke.value), transcript_of(pair.value)
         self._began = pair.done.time - self._transcript.took * 1000
-        self._is_calm = pair.done.time < calm_until
-        self._flushes = flushes.beside(pair, self._transcript)
+        self._is_calm = pair.done.time < run.calm_until
+        self._flushes = run.flushes.beside(pair, self._transcript)
         self._heard = {at: its for at, its in enumerate(self._transcript.heard) if its is not None}
         times = {at: its.answered for at, its in self._heard.items() if its.answered is not None}
         self.answered = sorted(times, key=lambda at: (times[at], at))
@@ -148,7 +156,11 @@ class _Dialogue:
         for at in self.answered[replies:]:
             heard[at] = Heard(self._heard[at].sent)
         circumstances = Circumstances(
-            transcript.began_ms, self._durable if timed else int, self._is_calm, transcript.several
+            transcript.began_ms,
+            self._durable if timed else int,
+            self._is_calm,
+            transcript.several,
+            self._spare_ms,
         )
         lines = list(actions_of(self._steps, heard).values())
         return Search(self._model, lines, self._flushes, circumstances)

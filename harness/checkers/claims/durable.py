@@ -21,15 +21,14 @@ class SlowSyncs:
         ]
         self.faults = {began.what.number for began, _ in slow}
         # Each one that begins or ends sets all disks anew.
-        turns = [began.time for began, _ in slow] + [ended.time for _, ended in slow if ended]
+        turns = sorted((each.index, each.time) for both in slow for each in both if each)
         self._times = [
             (
                 began.ended or began.time,
-                min((turn for turn in turns if turn > began.time), default=began.time),
+                next((time for index, time in turns if index > began.index), began.time),
                 began.what.did[SYNC] * 1_000_000,
             )
             for began, _ in slow
-            if turns.count(began.time) == 1
         ]
 
     def durable(self, sent: int) -> int:

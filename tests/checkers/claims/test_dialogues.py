@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from harness.checkers.claims.dialogues import EARLY, WRONG, ExplainedDialogues
+from harness.checkers.claims.durable import SlowSyncs
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History, Op, events
 from harness.history.dialogues import REFUSED, Heard, Step, Transcript
@@ -158,6 +159,25 @@ def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
     assert judged(text.format(52), fault=SLOW).valid is True
     assert judged(text.format(5)).valid is True, "nobody knows how long a sync takes"
     assert judged(text.format(5), fault=SLOW, logged=False).valid is True
+
+
+def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
+    def slow(number: int, ms: int) -> FaultBegan:
+        return FaultBegan(fault="slow-disk", number=number, did={"fsync_ms": ms})
+
+    def over(number: int) -> FaultEnded:
+        return FaultEnded(fault="slow-disk", number=number)
+
+    told = [(0, slow(0, 10)), (100, over(0)), (100, slow(1, 20)), (200, slow(2, 5)),
+            (300, over(1)), (400, over(2))]  # fmt: skip
+    ops = [
+        op
+        for n, (ms, what) in enumerate(told)
+        for op in events.operations(what, None, 2 * n, ms * MS)
+    ]
+    syncs = SlowSyncs(Recorded(History(ops)))
+    times = [syncs.durable(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
+    assert times == [60, 100, 170, 255, 350]
 
 
 def test_a_fault_may_make_a_transaction_fail() -> None:
