@@ -53,6 +53,8 @@ RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
 APART_MS: Final = (15, 30, 45, 60, 80)  # and to another change: one is committed before the other
 EXPIRES_MS: Final = 160  # longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
+# What a server may refuse, and then must refuse the transaction of.
+SPOILERS: Final = (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], ELSEWHERE])
 MOVE_MS: Final = 1000
 BLOCK_MS: Final = (10, 60, 150, 400)
 CANDIDATES: Final = 3  # for a command that shows a change
@@ -133,8 +135,8 @@ class Author:
         if self._known and chance(rng, 40):
             ms = pick(rng, self._times["milliseconds"][:-1])
             commands.append(self._done(["PEXPIRE", self._key(), ms]))
-        self._steps += [Step(LINES[0], [words]) for words in commands]
         if commands:
+            self._say(LINES[0], commands)
             self._then(ANSWER)
 
     def _round(self, later: Sequence[str]) -> None:
@@ -159,6 +161,8 @@ class Author:
         elif moves or chance(rng, 92):
             self._change(writer, wakes=next((its for its in begun.values() if its), ()))
             self._then(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
+        if moves and chance(rng, 35):  # the old one may be the primary again
+            self._steps.append(Step(MOVE, [], MOVE_MS // 2))
         changed = [key for key in KEYS if self._has_changed(key)]
         for line, key in zip(
             ONLOOKERS, changed if changed[1:] or chance(rng, 40) else (), strict=False
@@ -205,7 +209,7 @@ class Author:
             return
         fills = _filling(wakes) if chance(rng, 80) else None
         commands = [self._done(fills)] if fills else []
-        commands += [self._write() for _ in range(pick(rng, (1, 1, 1, 2, 3)) - len(commands))]
+        commands += [self._write() for _ in range(pick(rng, (1, 1, 1, 1, 2, 3, 4)) - len(commands))]
         if chance(rng, 15):
             commands.append(self._done(commands[-1]))
         self._say(line, commands)
@@ -252,7 +256,9 @@ class Author:
         if begun is None and line in self._lines and chance(rng, 12):
             self._steps.append(Step(line, [self._blocking(BLOCK_MS[0])]))
         elif begun is None or begun[0] not in ("WATCH", "MULTI"):
-            self._say(line, [self._probe(line) for _ in range(pick(rng, (1, 1, 2)))])
+            probes = [self._probe(line) for _ in range(pick(rng, (1, 1, 2)))]
+            tries = line in (REPLICA, STRANGER) and chance(rng, 30)  # it must be refused
+            self._say(line, [self._plain_write(), *probes] if tries else probes)
         else:
             if begun[0] == "WATCH":
                 if chance(rng, 15):
@@ -265,8 +271,8 @@ class Author:
 
     def _say(self, line: str, commands: Sequence[Words]) -> None:
         """Send commands one after the other, in a transaction, or in a script."""
-        if chance(self._rng, 60 if len(commands) == 1 else 35):
-            self._steps += [Step(line, [words]) for words in commands]
+        if chance(self._rng, 60 if len(commands) == 1 else 40):
+            self._steps += [Step(line, [words]) for words in self._spoilt(commands)]
         else:
             self._atomically(line, commands)
 
@@ -283,15 +289,15 @@ class Author:
             self._steps.append(Step(line, commands, script="declared"))
 
     def _queue(self, line: str, commands: Sequence[Words]) -> None:
-        """Begin a transaction. Some have a command that a server may refuse, and then must refuse
-        them all."""
-        queued = list(commands)
-        if chance(self._rng, 8):
-            spoiler = pick(
-                self._rng, (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], ELSEWHERE])
-            )
-            queued.insert(self._rng.randint(0, len(queued)), spoiler)
-        self._steps += [Step(line, [words]) for words in (["MULTI"], *queued)]
+        """Begin a transaction."""
+        self._steps += [Step(line, [words]) for words in (["MULTI"], *self._spoilt(commands))]
+
+    def _spoilt(self, commands: Sequence[Words]) -> list[Words]:
+        """Return commands, now and then with one among them that a server may refuse."""
+        rng, found = self._rng, list(commands)
+        if chance(rng, 8):
+            found.insert(rng.randint(0, len(found)), pick(rng, SPOILERS))
+        return found
 
     def _then(self, ms: int) -> None:
         self._steps[-1] = replace(self._steps[-1], then_ms=ms)

@@ -63,7 +63,9 @@ def test_every_workload_meets_strong_faults_first() -> None:
 
 def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
     bounded = [spec for spec in drawn("memorydb", MANY) if spec.max_unavailable_s is not None]
-    trials = [trial for trial in hunting_of("memorydb").trials if trial.bounds]
+    trials = [
+        trial for trial in hunting_of("memorydb").trials if "max_unavailable_s" in trial.bounds
+    ]
     assert len(bounded) > len(trials)
     assert {spec.nemesis for spec in bounded} == {trial.nemesis for trial in trials}
     assert {(spec.nodes, spec.timeout_s, len(spec.options)) for spec in bounded} == {

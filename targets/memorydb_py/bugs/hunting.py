@@ -62,6 +62,8 @@ HUNTING = Hunting(
         Trial(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
         Trial(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
         Trial(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
+        Trial(nemesis="slow-disk", options={"lease-ms": "600", "backoff-ms": "1000"},
+              workloads=COUNTER, paced={**ALWAYS, "timeout_s": 2.0}, bounds={"max_p99_s": 1.0}),
         # A move of slots is disturbed.
         Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
         Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
