@@ -19,7 +19,7 @@ USUAL_S = 12.0
 CYCLE_S = 3.2  # in such a run: of a quiet time and one fault, or several that overlap
 INTERVALS_OF_ALL = 10  # that a short run takes whose seed draws the faults
 # Who gives one of these fields expects runs of the usual length.
-NEED_TIME = ("plan", "application", "require_ok", "require_faults", "interval_s", "rest_s")
+NEED_TIME = ("plan", "application", "require_ok", "require_faults", "interval_s")
 
 
 def pace_for(hunting: Hunting, given: Mapping[str, Any]) -> Pace | None:
@@ -41,7 +41,7 @@ def usual(nemesis: str) -> dict[str, float]:
 def short_s(
     nemesis: str, faults: Sequence[Fault | None], interval_s: float, cycles: float
 ) -> float:
-    """Return the length of so many cycles, each with a rest of an interval. `faults`: those of
-    `nemesis`; None for one that is not registered."""
+    """Return the length of so many cycles. `faults`: those of `nemesis`; None for one that is not
+    registered."""
     between = sum(1 / BRISK if fault and fault.traits.widens else 1 for fault in faults[:-1])
     return round(interval_s * (INTERVALS_OF_ALL if nemesis == ALL else cycles * (2 + between)), 1)
