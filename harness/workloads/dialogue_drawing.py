@@ -51,6 +51,7 @@ ONLOOKERS: Final = "mno"  # each looks at one of the keys that have changed
 LAST_LINE: Final = "z"
 RACE_MS: Final = (1, 1, 3, 8)  # from a change to the next step
 APART_MS: Final = (15, 30, 45, 60, 80)  # and to another change: one is committed before the other
+REPLICA_MS: Final = (5, 10, 20, 35)  # and to a look at a replica
 EXPIRES_MS: Final = 160  # longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # What a server may refuse, and then must refuse the transaction of.
@@ -170,6 +171,9 @@ class Author:
             self._steps.append(Step(line, [self._look(key)]))
         for line in others:
             self._go_on(line, begun[line])
+        if changed and features.replicas and chance(rng, 30):  # it hears of a change later
+            self._steps.append(Step(PAUSE, [], pick(rng, REPLICA_MS)))
+            self._steps.append(Step(REPLICA, [self._look(changed[0])]))
         self._steps.append(Step(PAUSE, [], ANSWER))
 
     def _begin(self, line: str) -> Words | None:
