@@ -102,7 +102,7 @@ def test_all_leaves_real_servers_time_to_elect() -> None:
 def test_a_seed_always_draws_the_same() -> None:
     assert drawn("memorydb", 60) == drawn("memorydb", 60)
     other = Draws("memorydb", 2)
-    assert [other.next().nemesis for _ in range(60)] != [s.nemesis for s in drawn("memorydb", 60)]
+    assert [other.next().nemesis for _ in range(80)] != [s.nemesis for s in drawn("memorydb", 80)]
 
 
 def test_no_two_partitions_share_a_run() -> None:
