@@ -19,6 +19,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from harness.errors import UsageError
 from harness.hunt import lengths
 from harness.nemesis import catalogue
@@ -101,7 +103,7 @@ class Draws:
         except UsageError:  # options that are given may not go with those of the pace
             self._pace = None
             self._possible = self._places()
-        self._trials = [trial for trial in self._hunting.trials if self._admits(trial)]
+        self._trials = self._fitting_trials()
         self._strongest = self._greetings()
         self._drawn: Counter[str] = Counter()  # how often each choice was made
 
@@ -142,11 +144,11 @@ class Draws:
                     found.setdefault(name, []).append(change)
         return found
 
-    def _admits(self, trial: Trial) -> bool:
-        """Return whether a trial goes with what is given, and with the length of the runs."""
-        if trial.bounds and not self._given.keys() <= HARMLESS:
-            return False
-        return self._pace is not None or not (trial.paced or trial.bounds)
+    def _fitting_trials(self) -> list[Trial]:
+        """Return the trials as they go with what is given, and with the length of the runs."""
+        may_bound = self._pace is not None and self._given.keys() <= HARMLESS
+        trials = [trial for trial in self._hunting.trials if may_bound or not trial.bounds]
+        return trials if self._pace else [replace(trial, paced={}) for trial in trials]
 
     def _greetings(self) -> list[Fields]:
         """Return each workload with the first of the target's trials that prove something, and

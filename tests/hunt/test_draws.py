@@ -75,6 +75,12 @@ def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
         assert all(spec.max_unavailable_s is None for spec in drawn("memorydb", 60, **given))
 
 
+def test_runs_of_the_usual_length_keep_the_trials_that_have_a_pace() -> None:
+    specs = drawn("memorydb", 50, require_ok=1)
+    assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
+    assert {spec.time_limit_s for spec in specs} == {12}
+
+
 def test_simulated_runs_are_short() -> None:
     specs = drawn("memorydb", 60)
     assert sum(spec.time_limit_s for spec in specs) < 4 * len(specs)
