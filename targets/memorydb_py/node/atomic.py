@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 from harness.points import sometimes
-from targets.engine.protocol import Engine, Outcome
+from targets.engine.protocol import NEVER_MS, Engine, Outcome
 from targets.engine.resp import NIL_ARRAY, OK, Command
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.admission import Admission
@@ -43,8 +43,13 @@ class Atomic:
         self._tracker = node.shard.tracker
         self._lane = lane
 
+    def _time_ms(self) -> int:
+        """Return the time by which a watched key has expired. A replica shows it until its DEL
+        arrives, so that is a change there whatever the clock says."""
+        return NEVER_MS if self._node.shard.role == "replica" else self._node.time_ms()
+
     def watch(self, session: Connection, keys: Sequence[bytes]) -> None:
-        self._node.transactions.watch(session, keys, self._node.time_ms())
+        self._node.transactions.watch(session, keys, self._time_ms())
         if any(key in self._tracker.dirty for key in keys):
             sometimes("a key was watched while its last change was not committed")
         session.reply(OK, self._tracker.position(keys))
@@ -54,7 +59,7 @@ class Atomic:
         node = self._node
         if not node.admission.admits_transaction(session):
             return
-        commands, watched, aborted, touched = node.transactions.take(session, node.time_ms())
+        commands, watched, aborted, touched = node.transactions.take(session, self._time_ms())
         if aborted:
             sometimes("EXEC refused a transaction with a command that could not be queued")
             session.reply(ABORTED)

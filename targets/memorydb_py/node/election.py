@@ -117,6 +117,7 @@ class Election:
         entry = entries.Leader(self._host.name, nonce, version, lease_ms, first_slots)
         payload = entries.encode_control(entry)
         batch = Batch(tail.n + 1, tail.n + 1, tail.n + 1, payload)
+        sometimes("a replica asked the log to make it the primary")
         try:
             await self._log.append(tail, batch)
         except Refused:

@@ -135,6 +135,8 @@ class Follower:
         self._catch_up = tail.n
         if self._delivered is None:
             self._delivered = max(tail.n, progress.n)
+            if self._delivered:  # who has subscribed by now may have done so before some of these
+                self._owner.skipped()
         self._check_ready(tail_known=True)
 
     def _on_trimmed(self, upto: int) -> None:

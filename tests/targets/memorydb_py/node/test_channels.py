@@ -117,6 +117,25 @@ def test_who_listens_at_a_node_that_is_rebuilt_misses_nothing_and_hears_nothing_
     Shards(55, options=SHORT).run(scenario)
 
 
+def test_who_listens_at_a_node_that_starts_misses_nothing_without_knowing_it() -> None:
+    """A node delivers nothing that the log had when it first reached it."""
+
+    async def scenario(shards: Shards) -> None:
+        primary = await shards.primary()
+        late = next(name for name in shards.names if name != primary)
+        shards.kill(late)
+        shards.cut_from_log(late)
+        shards.start_node(late)
+        await asyncio.sleep(0.05)
+        subscriber = await listener(shards, late, "SUBSCRIBE {t}news")
+        assert await (await shards.to_primary()).ask("PUBLISH {t}news one") == 0
+        shards.release()
+        await shards.settled()
+        assert await subscriber.reply(within=0.5) is CLOSED
+
+    Shards(56, options=SHORT).run(scenario)
+
+
 def test_blocking_xread_on_primary_and_replica() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()

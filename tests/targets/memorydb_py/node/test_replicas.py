@@ -143,6 +143,24 @@ def test_a_replicas_clock_changes_nothing_in_its_data(ahead_ns: int) -> None:
     Shards(38).run(scenario)
 
 
+def test_watch_at_a_replica_goes_by_the_log_and_not_by_its_clock() -> None:
+    async def scenario(shards: Shards) -> None:
+        primary, (replica, _) = await shards.primary(), await shards.replicas()
+        talk = await shards.connect(primary)
+        before, after = [await shards.connect(replica, "READONLY") for _ in range(2)]
+        assert await talk.ask("SET {t}a 1 PX 60000") == b"OK"
+        await shards.settled()
+        assert await before.ask("WATCH {t}a") == b"OK"
+        shards.world.jump(shards.processes[replica].machine, HOUR_NS)
+        assert (await before.asks("MULTI", "GET {t}a", "EXEC"))[-1] == [b"1"]
+        assert await after.asks("WATCH {t}a", "GET {t}a") == [b"OK", b"1"]
+        assert await talk.ask("DEL {t}a") == 1
+        await shards.settled()
+        assert (await after.asks("MULTI", "GET {t}a", "EXEC"))[-1] is None
+
+    Shards(37).run(scenario)
+
+
 def test_a_key_that_was_absent_does_not_come_back() -> None:
     """An expired key that was reported absent never reappears, over failovers between nodes whose
     clocks differ by hours."""
