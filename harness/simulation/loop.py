@@ -31,7 +31,7 @@ from harness.errors import EnvironmentFailed
 from harness.native._core import START_NS, Clock, Events
 from harness.simulation.process import PROCESS, Process
 
-GROWTH: Final = 1.25  # of the program's memory, after which it is searched for garbage
+GROWTH: Final = 2  # of the program's memory, after which it is searched for garbage
 FULL_EVERY: Final = 16  # collections: one of all that a run holds takes long
 _ASYNCIO = os.path.dirname(asyncio.__file__)
 
@@ -117,6 +117,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         self.network: Connector | None = None
         self.on_error: Callable[[Process, str], None] = lambda process, text: None
         self.on_system_exit: Callable[[Process, SystemExit], None] = lambda process, error: None
+        self.on_second: Callable[[], None] = lambda: None
         self._salt = zlib.crc32(seed.encode())
         self._numbered = self._collected = 0
         self._generators: dict[int, Process | None] = {}
@@ -139,6 +140,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
 
     def _collect(self) -> None:
         """Collect the garbage of the last second, and now and then all of it."""
+        self.on_second()
         self._collected += 1
         gc.collect(0 if self._collected % FULL_EVERY else 2)
 

@@ -25,16 +25,20 @@ from harness.host import Address
 from harness.native._core import START_NS, Clock
 from harness.simulation.delays import Delays
 from harness.simulation.disk import SimulatedDisk
+from harness.simulation.link import Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.network import SimulatedNetwork
 from harness.simulation.process import Listener, Machine, Process
 from harness.simulation.sandbox import sandbox
 from harness.simulation.trace import Trace
+from harness.simulation.watchdog import watchdog
 
 EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # worlds begin on 2026-01-01
 PORT = 6379
 OPERATOR = "operator"
 SERVICE_NS = 20_000
+# Events of the trace in a second, beside one for each byte of clients; and for how many seconds.
+BUSY_EVENTS, BUSY_S = 50_000, 2
 Main = Callable[[Any], Coroutine[Any, Any, None]]
 
 
@@ -99,6 +103,7 @@ class World:
         self.loop.network = self.network
         self.loop.on_error = self.log
         self.loop.on_system_exit = self._exited
+        self.loop.on_second = self._end_busy
         self.machines: dict[str, Machine] = {}
         self.places: dict[str, Machine] = {}  # by the name of the process
         self.on_log: Callable[[Process, str], None] = lambda process, text: None
@@ -107,11 +112,17 @@ class World:
         self._disks: dict[str, SimulatedDisk] = {}
         self._lives: dict[str, int] = {}
         self._dead: list[Process] = []
+        self._unasked = self._busy_s = 0
+        self._passed: dict[Link, int] = {}  # bytes, until the last second
 
     def run(self, main: Coroutine[Any, Any, Any]) -> Any:
         """Run until `main` returns, then tear the world down; return the result of `main`."""
         try:
-            with sandbox(self.loop, self.seed), _interruptible() as interrupts:
+            with (
+                sandbox(self.loop, self.seed),
+                watchdog(SimulatedLoop._run_once.__code__),
+                _interruptible() as interrupts,
+            ):
                 task = self.loop.create_task(main, name="harness")
                 interrupts.append(task)
                 try:
@@ -129,6 +140,21 @@ class World:
                     self.loop.close()
         finally:
             self.trace.close()
+
+    def _end_busy(self) -> None:
+        """End a process that keeps another one busy with what no client has asked for. Until its
+        time-outs are over such a run would take many minutes."""
+        passed = {link: link.passed for link in self.network.links()}
+        asked = sum(size for link, size in passed.items() if link.source not in self.places)
+        before, self._unasked = self._unasked, self.trace.text.count - asked
+        self._busy_s = self._busy_s + 1 if self._unasked - before > BUSY_EVENTS else 0
+        sent = {link: size - self._passed.get(link, 0) for link, size in passed.items()}
+        self._passed = passed
+        among = [link for link in sent if link.source in self.places and sent[link]]
+        if self._busy_s >= BUSY_S and among:
+            most, self._busy_s = max(among, key=sent.__getitem__), 0
+            process = self.places[most.source].processes[most.source]
+            self._exited(process, SystemExit(f"keeps {most.sink} busy without end, and was ended"))
 
     # --- machines
 

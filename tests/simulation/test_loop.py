@@ -120,6 +120,35 @@ def test_time_that_stands_still_is_a_livelock() -> None:
         w.run(main())
 
 
+def test_a_process_that_hangs_in_one_call_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that works as long in many steps is not."""
+    monkeypatch.setattr("harness.simulation.watchdog.HANGS_S", 0.05)
+    w, said = world(), []
+    w.on_log = lambda process, text: said.append((process.name, text))
+
+    def spin() -> None:
+        while True:
+            sum(range(10))
+
+    async def hang(host) -> None:
+        spin()
+
+    async def work(host) -> None:
+        for _ in range(3000):
+            sum(range(10_000))
+            await asyncio.sleep(0)
+
+    async def main() -> None:
+        start(w, "a", hang)
+        start(w, "b", work)
+        await asyncio.sleep(1)
+
+    w.run(main())
+    ((name, text),) = said
+    assert name == "a"
+    assert text.endswith("spin, and was ended")
+
+
 def test_an_hour_without_input_to_the_harness_is_a_livelock() -> None:
     w = world()
 

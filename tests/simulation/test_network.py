@@ -14,6 +14,36 @@ from harness.simulation.loop import Livelock
 from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start, world
 
 
+def test_a_process_that_keeps_another_busy_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As much traffic of a client ends none."""
+    monkeypatch.setattr("harness.simulation.world.BUSY_EVENTS", 500)
+
+    def run(by_client: bool) -> list[str]:
+        w, said = world(), []
+        w.on_log = lambda process, text: said.append(text)
+
+        async def serve_back(host) -> None:
+            transport, _ = await w.loop.create_connection(Echo, "a", 6379)
+            transport.write(b"ball")
+            await asyncio.Event().wait()
+
+        async def main() -> None:
+            start(w, "a", server(Echo, []))
+            await asyncio.sleep(0.1)
+            if by_client:
+                (await connect(w, Echo)).transport.write(b"ball")
+            else:
+                start(w, "b", serve_back)
+            await asyncio.sleep(6)
+
+        w.run(main())
+        return said
+
+    assert run(by_client=True) == []
+    (said,) = run(by_client=False)
+    assert said.endswith(" busy without end, and was ended")
+
+
 def test_bytes_arrive_in_order_whatever_the_latency() -> None:
     w = world(delays=Delays(low_ns=1, high_ns=50_000_000, slow_per_1024=200))
     made: list[Echo] = []
