@@ -92,7 +92,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     """A test. `concurrency`: workers. `rate`: invocations a second over all of them, 0 for no
     limit. `time_limit_s`: length of the phase with faults. `interval_s`: mean wait between the
     steps of a fault cycle; None: 1.5, less in short runs, which need room for a whole cycle.
-    `rest_s`: mean time without a fault before each cycle; None: the interval.
+    `rest_s`: mean time without a fault before each cycle; None: the interval. `storm`: there are no
+    cycles, each fault begins and ends by itself.
     `nodes`: None for three, or as many as the seed draws; addresses that are given here become
     `addresses`: host:port,… of servers that already run, see `inputs.addresses`. `environment`:
     if it is empty, the one that the addresses or the place ask for. `program`: the command that
@@ -157,6 +158,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     keep_values: bool = False
     driver: str | None = None
     rest_s: float | None = None
+    storm: bool = False
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
@@ -226,6 +228,10 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 self.plan is None or self.nemesis in ("none", "all"),
                 "--plan names the faults: leave out --nemesis, or give `all` to have a simulation "
                 "draw its world",
+            ),
+            (
+                not self.storm or (self.nemesis != ALL and self.rest_s is None),
+                "--storm needs faults by name, and has no cycles: leave out `all` and --rest",
             ),
             (
                 self.max_loss_s is None or self.workload == "set",
@@ -342,6 +348,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             value = getattr(self, name)
             if value != own.get(name, getattr(defaults, name)) and name not in drawn:
                 words += [f"--{flag}", _typed(value)]
+        if self.storm:
+            words.append("--storm")
         if self.beyond_tolerance:
             words.append("--beyond-tolerance")
         if self.tls:

@@ -179,6 +179,12 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "has left, such as a replica that is behind.  [default: the interval]",
 )
 @click.option(
+    "--storm",
+    is_flag=True,
+    help="Have no cycles: each of the named faults begins and ends by itself, from a hundredth of "
+    "the interval to twice that after the last one did.",
+)
+@click.option(
     "--timeout",
     "timeout_s",
     type=Time(),

@@ -203,8 +203,12 @@ class _HandedOver(msgspec.Struct):
 class _Cut(msgspec.Struct):
     grudge: dict[str, list[str]]
     node: str | None = None
+    deaf_ms: int | None = None
 
     def told(self) -> Told:
+        if self.deaf_ms is not None:
+            before = f"after the other direction was cut for {lasting(self.deaf_ms)}"
+            return Told(cut_off(self.grudge), before)
         return Told(
             cut_off(self.grudge), "" if self.node is None else f"and {self.node} was killed"
         )
@@ -279,6 +283,16 @@ class _Wiped(msgspec.Struct):
 
     def told(self) -> Told:
         return Told(f"{self.process} was killed", "and its disk erased")
+
+
+class _WipedBehind(msgspec.Struct):
+    process: str
+    behind: str
+    cut_off: str
+
+    def told(self) -> Told:
+        others = f"while {self.behind} was behind, and {self.cut_off} was cut off"
+        return Told(f"{self.process} restarted with an empty disk", others)
 
 
 class _Damaged(msgspec.Struct):
@@ -380,6 +394,7 @@ _DID: Final[Mapping[str, type[Did]]] = {
     "damage": _Damaged, "damage-snapshot": _DamagedSnapshot, "upgrade": _Upgraded,
     "client-pause": _HeldBack, "debug-sleep": _Slept, "config-set": _Set, "move-slots": _Moved,
     "move-and-kill": _MovedAndKilled, "membership": _Left, "ambush": _Ambush,
+    "wipe-behind": _WipedBehind,
 }  # fmt: skip
 
 

@@ -38,7 +38,7 @@ UNUSED = ("rate", "interval_s", "rest_s")
 FIELDS = (
     "timeout_s", "clients", "value_size", "keys", "write_concern", "max_loss_s",
     "max_unavailable_s", "max_recovery_s", "max_p99_s", "require_ok", "require_faults",
-    "beyond_tolerance", "world",
+    "beyond_tolerance", "world", "storm",
 )  # fmt: skip
 
 

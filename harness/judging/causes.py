@@ -17,7 +17,7 @@ from harness.history.sentences import did
 
 ENDS: Final = frozenset(
     {"kill", "restart", "power", "power-all", "cut-and-kill", "split-and-kill", "pause-and-kill",
-     "move-and-kill", "wipe", "damage", "upgrade"}
+     "move-and-kill", "wipe", "wipe-behind", "damage", "upgrade"}
 )  # fmt: skip
 RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LASTING: Final = frozenset(

@@ -26,17 +26,18 @@ from harness.nemesis.availability import lacking
 from harness.nemesis.partition import Cut, prepared
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
+from harness.nemesis.turn import DEAF_MS, turned
 from harness.targets import MarksPoints, Target
 
-WAYS = ("both", "in", "out")
+WAYS = ("both", "in", "out", "turn")
 AFTER_MS = (0, 0, 2, 10, 50)
 
 
 class AmbushArguments(TypedDict):
-    """Arguments of `ambush`. `way`: which links of the process are cut. `after_ms`: from the point
-    to the cut. `seed`: of the choice among points."""
+    """Arguments of `ambush`. `way`: which links of the process are cut; `turn`: as by
+    `partition-turn`. `after_ms`: from the point to the cut. `seed`: of the choice among points."""
 
-    way: Literal["both", "in", "out"]
+    way: Literal["both", "in", "out", "turn"]
     after_ms: Annotated[int, Meta(ge=0, le=10_000)]
     seed: int
 
@@ -73,6 +74,7 @@ class Waiting:
         self._arguments = arguments
         self._rng = random.Random(arguments["seed"])
         self._cut: Cut | None = None
+        self._is_turning = False
         self._struck: dict[str, Any] = {}
         self._task = asyncio.create_task(self._lie_in_wait())
 
@@ -88,19 +90,32 @@ class Waiting:
             process, point = await system.env.next_point(self._is_chosen)
             if self._arguments["after_ms"]:
                 await asyncio.sleep(self._arguments["after_ms"] / 1000)
-            others = [each for each in system.env.processes if each != process]
-            grudge = {
-                "both": grudges.split([process], others),
-                "in": grudges.one_way(others, [process]),
-                "out": grudges.one_way([process], others),
-            }[self._arguments["way"]]
+            after_ms = (system.env.now() - began) // 10**6
+            self._struck = {"struck": {"node": process, "point": point, "after_ms": after_ms}}
             with contextlib.suppress(Skipped):  # it is more than the target tolerates
-                self._cut = await prepared(system, grudge, {})
-                after_ms = (system.env.now() - began) // 10**6
-                self._struck = {"struck": {"node": process, "point": point, "after_ms": after_ms}}
-                await system.network.apply(system.grudge())
+                await self._strike(process)
+
+    async def _strike(self, process: str) -> None:
+        system, way = self._system, self._arguments["way"]
+        others = [each for each in system.env.processes if each != process]
+        if way == "turn":
+            self._is_turning = True
+            try:
+                self._cut = await turned(system, process, others, DEAF_MS[0])
+            finally:
+                self._is_turning = False
+            return
+        grudge = {
+            "both": grudges.split([process], others),
+            "in": grudges.one_way(others, [process]),
+            "out": grudges.one_way([process], others),
+        }[way]
+        self._cut = await prepared(system, grudge, {})
+        await system.network.apply(system.grudge())
 
     async def heal(self) -> Effect:
+        if self._is_turning:  # links are cut already
+            await asyncio.wait([self._task], timeout=2 * DEAF_MS[0] / 1000)
         self._task.cancel()
         if self._cut is None:
             return Effect(False, {"struck": None})

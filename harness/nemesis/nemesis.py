@@ -27,7 +27,12 @@ class Nemesis:
     or measured. Faults are identified by number, so that several of one kind may overlap.
     """
 
-    def __init__(self, faults: Sequence[Fault], system: System) -> None:  # type: ignore[type-arg]
+    def __init__(
+        self, faults: Sequence[Fault], system: System[Any, Any], election_s: float = ELECTION_S
+    ) -> None:
+        """`election_s`: how long a fault on a primary waits for one. No other begins or ends
+        meanwhile."""
+        self._election_s = election_s
         self._faults = {f.name: f for f in faults}
         self._system = system
         self._injected: dict[int, tuple[str, Injected]] = {}
@@ -72,7 +77,7 @@ class Nemesis:
             try:
                 return await self._faults[name].inject(self._system, arguments), int(waited * 1e9)
             except NoPrimary:
-                if loop.time() >= began + ELECTION_S:
+                if loop.time() >= began + self._election_s:
                     raise
             sometimes("a fault waited for an election")
             await asyncio.sleep(RETRY_S)

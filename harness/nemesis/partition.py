@@ -213,6 +213,7 @@ class Cut:
         self._number = number
         self._flows = grudges.flows(grudge)
         self._before = before
+        self._is_healed = False
 
     async def heal(self) -> Effect:
         """Heal the partition; the effect is the number of bytes held on the links that it cut."""
@@ -220,7 +221,9 @@ class Cut:
         try:
             after = await network.stats()
         finally:
-            self._system.grudges.pop(self._number, None)
+            if not self._is_healed:  # at a second attempt its number may be another cut's
+                self._system.grudges.pop(self._number, None)
+            self._is_healed = True
             await network.apply(self._system.grudge())
         held = {
             pair: after[pair]["held_total"] - self._before.get(pair, {}).get("held_total", 0)

@@ -10,9 +10,10 @@ from harness.environments.protocol import CanSlowDisks, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
-from harness.targets import Target
+from harness.targets import HasLease, Target
 
 FSYNC_MS = 60
+SYNCS_A_LEASE = 10  # where leases are long, syncs may be slower
 
 
 class SlowDiskArguments(TypedDict):
@@ -32,7 +33,8 @@ class SlowDisk:
         return lacking(target, env, environment=(CanSlowDisks, "can't slow down disks"))
 
     def draw(self, chance: DrawContext, system: System[CanSlowDisks, Target]) -> Arguments:
-        most = chance.scaled(FSYNC_MS)
+        lease_ms = system.target.lease_ms if isinstance(system.target, HasLease) else 0
+        most = chance.scaled(max(FSYNC_MS, lease_ms // SYNCS_A_LEASE))
         return {"fsync_ms": chance.rng.randint(min(5, most), most)}
 
     async def inject(self, system: System[CanSlowDisks, Target], arguments: Arguments) -> Slow:

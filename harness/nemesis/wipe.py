@@ -74,11 +74,12 @@ class Wiped:
         self._process = process
         self._effective = False
 
-    async def kill(self) -> None:
-        """Kill the process, which counts as lost until it is readmitted."""
+    async def kill(self, *, drop_held: bool = False) -> None:
+        """Kill the process, which counts as lost until it is readmitted. `drop_held`: what
+        cuts hold of it never arrives."""
         self._system.down.add(self._process)
         self._system.wiped.add(self._process)
-        await self._system.env.kill(self._process)
+        await self._system.env.kill(self._process, drop_held=drop_held)
 
     async def heal(self) -> Effect:
         system, process = self._system, self._process

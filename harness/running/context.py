@@ -18,7 +18,7 @@ from harness.generators import Generator, Nothing
 from harness.history.events import What
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
-from harness.nemesis.nemesis import Nemesis
+from harness.nemesis.nemesis import ELECTION_S, Nemesis
 from harness.probes.clocks import Clocks
 from harness.probes.rivals import Rivals
 from harness.results import Run
@@ -47,7 +47,9 @@ class RunContext:
         self.faults, self.concern = parts.faults, parts.concern
         # Determined before the run begins: a simulation must not access the machine.
         self.versions = versions(type(parts.target))
-        self.nemesis = Nemesis(self.faults, parts.system)
+        # In a storm the fault that keeps nodes from electing would have ended soon.
+        storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_S
+        self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()

@@ -7,7 +7,7 @@ other and overlap, then all are healed. Faults that are named together share eve
 `--nemesis all` takes one to three kinds for each cycle from a shuffled list, so that every kind
 occurs before any occurs twice. It first draws a subset of the kinds, as many as have room: leaving
 some out altogether finds more bugs than mixing everything evenly (Groce et al., "Swarm Testing",
-ISSTA 2012).
+ISSTA 2012). `storm` has plans without cycles.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from harness.nemesis.partition import Grudges, Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Layer
 from harness.nemesis.selection import in_order, possible
 from harness.nemesis.system import System
+from harness.running.storm import draw_storm
 from harness.spec import ALL, Spec
 from harness.streams import stream
 from harness.targets import Disturbance, FailsOver, HasLease, WatchedBySentinels
@@ -74,7 +75,7 @@ def draw_plan(
     rng = stream(spec.seed, "faults")
     names = {f.name for f in harmful}
     for _ in range(TRIES):
-        plan = _draw(spec, system, faults, rng)
+        plan = (draw_storm if spec.storm else _draw)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
             return plan
     raise UsageError(

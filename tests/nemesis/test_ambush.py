@@ -52,6 +52,13 @@ def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_m
     assert judged.results.valid is not False, judged.results.why
 
 
+@pytest.mark.parametrize("after_ms", [0, 650], ids=["in time", "healed as it turns"])
+def test_one_that_turns_leaves_no_cut(tmp_path: Path, after_ms: int) -> None:
+    judged, ended = run(tmp_path, 1, way="turn", after_ms=after_ms)
+    assert ended.effect["struck"]["point"] == HANDS_OVER
+    assert judged.results.claims["recovers"].valid is True
+
+
 def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
     judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective

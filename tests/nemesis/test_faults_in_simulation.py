@@ -32,6 +32,8 @@ def run(folder: Path, nemesis: str, nodes: int = 3, **options: str) -> Judged:
         "split-and-kill",
         "slow-disk,power-all",
         "cut-and-kill",
+        "partition-turn",
+        "wipe-behind",
     ],
 )
 def test_the_reference_stands_it_and_it_has_effects(tmp_path: Path, nemesis: str) -> None:

@@ -89,7 +89,8 @@ declare namespace data {
    * A test. `concurrency`: workers. `rate`: invocations a second over all of them, 0 for no
    * limit. `time_limit_s`: length of the phase with faults. `interval_s`: mean wait between the
    * steps of a fault cycle; None: 1.5, less in short runs, which need room for a whole cycle.
-   * `rest_s`: mean time without a fault before each cycle; None: the interval.
+   * `rest_s`: mean time without a fault before each cycle; None: the interval. `storm`: there are no
+   * cycles, each fault begins and ends by itself.
    * `nodes`: None for three, or as many as the seed draws; addresses that are given here become
    * `addresses`: host:port,… of servers that already run, see `inputs.addresses`. `environment`:
    * if it is empty, the one that the addresses or the place ask for. `program`: the command that
@@ -155,6 +156,7 @@ declare namespace data {
     keep_values: boolean;
     driver: string | null;
     rest_s: number | null;
+    storm: boolean;
   }
 
   /**

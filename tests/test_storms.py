@@ -1,0 +1,104 @@
+"""Plans without cycles, and faults that are several in a row."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from harness import campaign
+from harness.errors import UsageError
+from harness.history.sentences import did
+from harness.results import plan_run
+from harness.running.assembly import assemble
+from harness.spec import Spec
+from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.node.lease import Lease
+
+SIMULATED = {"target": "memorydb", "environment": "simulated"}
+KINDS = ("kill", "pause", "partition-log")  # no cycle has the first two
+
+
+def judged(folder: Path, **given) -> campaign.Judged:
+    spec = Spec(**SIMULATED, workload="counter", rate=50, **given)
+    run = plan_run(folder, spec.directory_name)
+    campaign.execute(spec, run)
+    return campaign.judge(run)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_kinds_overlap_in_any_order_and_none_with_itself(tmp_path: Path, seed: int) -> None:
+    spec = Spec(**SIMULATED, nemesis=",".join(KINDS), storm=True, interval_s=1, seed=seed)
+    faults = assemble(spec, tmp_path).plan.faults
+    assert all(0 < each.at_s < each.until_s <= spec.time_limit_s for each in faults)
+    for kind in KINDS:
+        its = [each for each in faults if each.fault == kind]
+        assert all(a.until_s < b.at_s for a, b in pairwise(its))
+    within = {(a.fault, b.fault) for a in faults for b in faults if a.at_s < b.at_s < a.until_s}
+    assert len(within) >= 5
+    steps = sorted({time for each in faults for time in (each.at_s, each.until_s)})
+    waits = [b - a for a, b in pairwise(steps)]
+    assert min(waits) < 0.02
+    assert 1 < max(waits) <= 2
+    assert "--storm" in spec.command()
+
+
+@pytest.mark.parametrize("given", [{"nemesis": "all"}, {"nemesis": "kill", "rest_s": 1.0}], ids=str)
+def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
+    with pytest.raises(UsageError, match="--storm"):
+        Spec(storm=True, **given)
+
+
+@pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", "wipe,partition-az,kill"])
+def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str) -> None:
+    run = judged(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15, seed=3)
+    ends = [ended for _, ended in run.recorded.events.faults() if ended is not None]
+    assert len(ends) > 5
+    assert [each.error for each in ends if each.error] == []
+
+
+def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Path) -> None:
+    plan = tmp_path / "plan.json"
+    plan.write_text(
+        '[{"at_s": 0.1, "fault": "power-all", "until_s": 1.0},'
+        '{"at_s": 0.5, "fault": "partition-log", "until_s": 1.0}]'
+    )
+
+    def healed_s(**given) -> float:
+        run = judged(tmp_path, plan=str(plan), time_limit_s=4, interval_s=0.2, **given)
+        return run.recorded.events.faults()[0][1].time / 1e9
+
+    assert healed_s(storm=True) < 1.1
+    assert healed_s() > 3
+
+
+def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given = {"nemesis": "partition-turn", "interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 6,
+             "options": {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}}  # fmt: skip
+    right = judged(tmp_path, **given)
+    assert right.results.valid is True, right.results.why
+    began, _ = right.recorded.events.faults()[0]
+    assert "after the other direction was cut for" in str(did("partition-turn", began.what.did))
+
+    extend = Lease._extend
+
+    async def from_the_answer(lease: Lease, asked: int) -> None:
+        await extend(lease, asked)
+        lease.until += (lease._host.lease_ns() - asked) * bool(lease.until)
+
+    monkeypatch.setattr(Lease, "_extend", from_the_answer)
+    assert judged(tmp_path, **given).results.claims["one-primary"].valid is False
+
+
+def test_a_wiped_az_that_votes_at_once_loses_what_the_third_one_has(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given = {"nemesis": "wipe-behind", "interval_s": 0.65, "time_limit_s": 4.5,
+             "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"}}  # fmt: skip
+    assert judged(tmp_path, **given).results.valid is True
+    make = Store._make
+    monkeypatch.setattr(Store, "_make", lambda store, create: make(store, True))
+    assert judged(tmp_path, **given).results.valid is False
