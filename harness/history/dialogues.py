@@ -17,6 +17,7 @@ ELSEWHERE: Final = "{e}a"  # of another slot; nobody writes it
 # READONLY, and any one without it. Others lead to who is the primary when they are first used.
 REPLICA, STRANGER = "r", "x"
 PAUSE, MOVE = "pause", "move"  # no lines: the client rests, or waits for another primary
+HANG_UP: Final = "hang up"  # no command: the client closes the connection
 ANSWER: Final = -1  # as `Step.then_ms`
 REFUSED: Final = "REFUSED"  # the code of each error by which a node says that it executes nothing
 
@@ -50,7 +51,8 @@ class Heard(msgspec.Struct, frozen=True, array_like=True):
 class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`heard`: for each step; None if it was not sent. `nodes`: by line. `began_ms`: by the clock
     of the servers. `took`: in µs. `several`: there were several shards. `demoted`: a node said in
-    the end that it was a replica, and need not refuse clients then."""
+    the end that it was a replica, and need not refuse clients then. `outlived`: the first step that
+    was answered on a line after its node had said there that the cluster is down."""
 
     heard: Sequence[Heard | None]
     nodes: dict[str, str]
@@ -58,6 +60,7 @@ class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     took: int
     several: bool = False
     demoted: bool = False
+    outlived: int | None = None
 
 
 def steps_of(value: Any) -> list[Step]:

@@ -28,7 +28,8 @@ TIMEOUT_S: Final = 1.0
 AGAIN: Final[Sequence[tuple[float, Sequence[Sequence[str]]]]] = (
     (0.0, [["GET", "{}"]]),
     (0.01, [["MULTI"], ["GET", "{}"], ["EXEC"]]),
-    (0.05, [["EXISTS", "{}"]]),
+    (0.02, [["DBSIZE"]]),
+    (0.03, [["EXISTS", "{}"]]),
     (0.15, [["EVAL", "return redis.call('GET', KEYS[1])", "1", "{}"]]),
 )
 

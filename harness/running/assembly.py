@@ -30,7 +30,7 @@ from harness.nemesis.system import System
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
 from harness.running.program import program_of
 from harness.running.resolving import Resolved, make_workload, resolve
-from harness.spec import NONE, Spec
+from harness.spec import ALL, NONE, Spec
 from harness.targets import Discovers, Target, TargetOptions
 from harness.workloads.base import Workload
 
@@ -95,6 +95,7 @@ def assemble(
     workload = make_workload(
         spec, env.nodes, target.describe(), key_prefix(env, folder), promises=target.promises,
         owned=owned, replicas_of=partial(_replicas_of, target), kind=asked.workload,
+        moving=spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values()),
     )  # fmt: skip
     if asked.concern is not None and owned:
         _check_replicas(spec, asked.concern, target)

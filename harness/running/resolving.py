@@ -207,10 +207,11 @@ def make_workload(
     owned: bool = False,
     replicas_of: Callable[[Sequence[str]], int] | None = None,
     kind: Any = None,
+    moving: bool = False,
 ) -> Workload:
     """Return the workload of a spec; raises `UsageError` for an unknown one. `info`: what is known
-    of the target. `promises`, `owned`, `replicas_of`: see `WorkloadOptions`; without `promises`,
-    those of the target's class. `kind`: the class, if it has been resolved."""
+    of the target. `promises`, `owned`, `replicas_of`, `moving`: see `WorkloadOptions`; without
+    `promises`, those of the target's class. `kind`: the class, if it has been resolved."""
     if promises is None:
         promises = load(TARGETS, spec.target).promises
     made: Workload = (kind or _workload(spec))(
@@ -229,6 +230,7 @@ def make_workload(
             values=Values(spec.seed, spec.value_size),
             keys=spec.keys,
             replicas_of=replicas_of,
+            moving=moving,
         )
     )
     return made

@@ -46,7 +46,7 @@ class WorkloadOptions:
     write before it counts as acknowledged, so that others may be read and lost. `values`: what is
     stored for the numbers that are written. `keys`: how many are written once and read until the
     end; None: the workload's own number. `replicas_of`: returns how many replicas the shard of some
-    keys has; None: all nodes are of one shard."""
+    keys has; None: all nodes are of one shard. `moving`: a fault that was named moves slots."""
 
     nodes: tuple[str, ...]
     concurrency: int
@@ -62,6 +62,7 @@ class WorkloadOptions:
     values: Values = field(default_factory=Values)
     keys: int | None = None
     replicas_of: Callable[[Sequence[str]], int] | None = None
+    moving: bool = False
 
     def reads_or(self, percent: int) -> int:
         """Return `reads_percent`, or this default if it is not set."""

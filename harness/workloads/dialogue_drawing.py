@@ -20,6 +20,7 @@ from harness.history.columns import freeze
 from harness.history.dialogues import (
     ANSWER,
     ELSEWHERE,
+    HANG_UP,
     KEYS,
     MOVE,
     PAUSE,
@@ -28,7 +29,7 @@ from harness.history.dialogues import (
     Step,
     Words,
 )
-from harness.workloads.command_arguments import HOMES, chance, pick
+from harness.workloads.command_arguments import CONSUMERS, GROUPS, HOMES, chance, pick
 from harness.workloads.command_docs import Documented, has_several_keys
 from harness.workloads.command_drawing import LONG_TIMES, SOON, Drawer
 
@@ -55,29 +56,47 @@ REPLICA_MS: Final = (5, 10, 20, 35)  # and to a look at a replica
 EXPIRES_MS: Final = 160  # longer than a commit takes
 PAUSES_MS: Final = (70, 70, 250, 450)
 # What a server may refuse, and then must refuse the transaction of.
-SPOILERS: Final = (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], ELSEWHERE])
+SPOILERS: Final = (["GET"], ["EXISTS", ELSEWHERE], ["MGET", KEYS[0], ELSEWHERE],
+                   ["MGET", KEYS[0], ELSEWHERE, KEYS[1]])  # fmt: skip
 MOVE_MS: Final = 1000
 BLOCK_MS: Final = (10, 60, 150, 400)
+LEFT_MS: Final = 35  # from the end of a connection to the next step
+MONOLOGUES_PERCENT: Final = 25
+# Writes that replicas can't just repeat, as they depend on time or chance.
+REWRITTEN: Final = (
+    "SET", "SETEX", "PSETEX", "GETSET", "GETEX", "GETDEL", "INCRBYFLOAT", "HINCRBYFLOAT", "SPOP",
+    "EXPIRE", "PEXPIRE", "EXPIREAT", "LMPOP", "ZMPOP", "XADD", "XTRIM", "XREADGROUP", "XCLAIM",
+    "XAUTOCLAIM",
+)  # fmt: skip
+# Drawn commands seldom get so far: a consumer has not acknowledged an entry.
+PENDING: Final = (
+    ["XADD", KEYS[0], "1-1", "f", "v"], ["XADD", KEYS[0], "2-1", "f", "w"],
+    ["XGROUP", "CREATE", KEYS[0], GROUPS[0], "0"],
+    ["XREADGROUP", "GROUP", GROUPS[0], CONSUMERS[0], "COUNT", "1", "STREAMS", KEYS[0], ">"],
+)  # fmt: skip
 CANDIDATES: Final = 3  # for a command that shows a change
 
 
 class Features(NamedTuple):
     """What dialogues may have. `strangers`: lines to nodes that must refuse, and scripts that do
     not declare their keys. `replicas`: reads at a replica. `flushes`: FLUSHALL. `loops`: scripts
-    that may take long, as far as a server can tell."""
+    that may take long, as far as a server can tell. `moving`: slots move, so that it is often worth
+    waiting for another primary."""
 
     strangers: bool = False
     replicas: bool = False
     flushes: bool = False
     loops: bool = False
+    moving: bool = False
 
 
 class Drawers(NamedTuple):
-    """What draws the commands of a group together with those on any key: `every` one, and those of
-    `several` keys."""
+    """What draws the commands of a group together with those on any key: `every` one, those of
+    `several` keys, and those that are `rewritten` for replicas."""
 
     every: Drawer
     several: Drawer
+    rewritten: Drawer
 
 
 def drawers_of(model: Any, commands: Sequence[Documented]) -> dict[str, Drawers]:
@@ -86,7 +105,10 @@ def drawers_of(model: Any, commands: Sequence[Documented]) -> dict[str, Drawers]
     found = {}
     for group in (group for group in SHARES if any(c.group == group for c in usable)):
         its = [c for c in usable if c.group in (group, "generic")]
-        found[group] = Drawers(Drawer(model, its), Drawer(model, [*filter(has_several_keys, its)]))
+        rewritten = [c for c in its if c.words[0] in REWRITTEN]
+        own = [c for c in rewritten if c.group == group]
+        kinds = its, [*filter(has_several_keys, its)], [*own, *own, *rewritten] or its
+        found[group] = Drawers(*(Drawer(model, each) for each in kinds))
     return found
 
 
@@ -109,6 +131,9 @@ class Author:
 
     def draw(self) -> list[Step]:
         """Return the steps: some that fill the keys, rounds, and a look at all that is left."""
+        if chance(self._rng, MONOLOGUES_PERCENT):
+            self._monologue()
+            return self._steps
         self._fill()
         for later in LATER_LINES[: self._rng.randint(1, len(LATER_LINES))]:
             count, known = len(self._steps), self._known
@@ -117,6 +142,8 @@ class Author:
                 self._overtake()
             elif share < 22 and self._known:
                 self._prolong()
+            elif share < 28:
+                self._abandon()
             else:
                 self._round(later)
             if len(msgspec.json.encode(self._steps)) > BYTES_MAX:
@@ -128,6 +155,48 @@ class Author:
         return self._steps
 
     # --- parts of a dialogue
+
+    def _monologue(self) -> None:
+        """Write keys that have a time to live, or have just expired, and look at what replicas have
+        made of that. Later writes would hide a difference, so there are few."""
+        rng, line = self._rng, LINES[0]
+        first = PENDING if self._group == "stream" and chance(rng, 70) else ()
+        self._steps += [Step(line, [self._done(words)]) for words in first]
+        self._steps += [Step(line, [self._write()]) for _ in range(rng.randint(2, 6 - len(first)))]
+        filled, gone = self._known, []
+        for key in KEYS:
+            share = rng.randrange(100) if self._model.contents(filled, key, TIME_MS) else 100
+            if share < 20:
+                gone.append(key)
+                self._done(["DEL", key])
+                self._steps.append(Step(line, [["PEXPIRE", key, "1"]]))
+            elif share < 75:
+                long = LONG_TIMES["milliseconds"][0]
+                self._steps.append(Step(line, [self._done(["PEXPIRE", key, long])]))
+        self._then(3 if gone else 0)
+        writes = [self._done(self._drawer.change(filled, key, TIME_MS)) for key in gone[:1]]
+        for _ in range(rng.randint(1, 3)):
+            drawers = self._drawers[self._group]
+            drawer = drawers.rewritten if chance(rng, 65) else drawers.every
+            writes.append(self._done(self._drawn_by(drawer, self._known, reads=False)))
+        self._say(line, writes)
+        self._then(ANSWER)
+        self._steps.append(Step(PAUSE, [], REPLICA_MS[0]))
+        last = REPLICA if self._features.replicas else LAST_LINE
+        for key in KEYS:
+            if self._model.contents(self._known, key, TIME_MS):
+                self._steps.append(Step(last, [self._look(key)]))
+                if self._model.follows(["PEXPIRETIME"]):
+                    self._steps.append(Step(last, [["PEXPIRETIME", key]]))
+
+    def _abandon(self) -> None:
+        """Close a connection that is blocked, and then write what it has waited for."""
+        line, blocked = f"q{len(self._steps)}", self._blocking(BLOCK_MS[-1])
+        fills = _filling(blocked)
+        assert fills is not None
+        self._steps += [Step(line, [blocked], 3), Step(line, [[HANG_UP]], LEFT_MS)]
+        self._steps.append(Step(self._lines[0], [self._done(fills)], ANSWER))
+        self._steps.append(Step(self._lines[0], [self._look(fills[1])], ANSWER))
 
     def _fill(self) -> None:
         rng = self._rng
@@ -151,7 +220,7 @@ class Author:
             others[1] = STRANGER
         begun = {line: self._begin(line) for line in others}
         share = rng.randrange(100)
-        moves = share < 20
+        moves = share < 20 or (features.moving and share >= 65)
         if moves:
             self._steps.append(Step(MOVE, [], MOVE_MS))
             self._lines, writer = later, later[0]
@@ -162,7 +231,9 @@ class Author:
         elif moves or chance(rng, 92):
             self._change(writer, wakes=next((its for its in begun.values() if its), ()))
             self._then(ANSWER if chance(rng, 80 if moves else 20) else pick(rng, RACE_MS))
-        if moves and chance(rng, 35):  # the old one may be the primary again
+        if moves and chance(
+            rng, 60 if features.moving else 35
+        ):  # the old one may be the primary again
             self._steps.append(Step(MOVE, [], MOVE_MS // 2))
         changed = [key for key in KEYS if self._has_changed(key)]
         for line, key in zip(
@@ -181,6 +252,9 @@ class Author:
         rng, share = self._rng, self._rng.randrange(100)
         if share < 45:
             return None
+        if line == REPLICA and self._group == "stream":
+            self._steps.append(Step(line, [words := self._blocking(BLOCK_MS[-1])], 2))
+            return words
         if share < 60 and line in self._lines:
             words = self._blocking(pick(rng, BLOCK_MS))
             self._steps.append(Step(line, [words], 2))
@@ -247,18 +321,20 @@ class Author:
         self._steps.append(Step(PAUSE, [], ANSWER))
 
     def _expire(self, line: str) -> None:
-        """Let a key expire, and go on before a server may have deleted it by itself."""
-        key = self._key()
-        late_ms = EXPIRES_MS + self._rng.randint(2, 14)
-        self._steps.append(Step(line, [self._done(["PEXPIRE", key, str(EXPIRES_MS)])], late_ms))
+        """Let keys expire, and go on about when a server may delete them by itself."""
+        keys = dict.fromkeys(self._key() for _ in range(pick(self._rng, (1, 4))))
+        self._steps += [Step(line, [self._done(["PEXPIRE", k, str(EXPIRES_MS)])]) for k in keys]
+        self._then(EXPIRES_MS + self._rng.randint(5, 16 * len(keys)))
         self._before = self._known
-        self._done(["DEL", key])
+        self._done(["DEL", *keys])
 
     def _go_on(self, line: str, begun: Words | None) -> None:
         """End what a line has begun, or let it look at the change."""
         rng = self._rng
         if begun is None and line in self._lines and chance(rng, 12):
             self._steps.append(Step(line, [self._blocking(BLOCK_MS[0])]))
+        elif begun and _filling(begun) and chance(rng, 30):  # nothing of the last wait may end it
+            self._steps.append(Step(line, [self._blocking(BLOCK_MS[-1])]))
         elif begun is None or begun[0] not in ("WATCH", "MULTI"):
             probes = [self._probe(line) for _ in range(pick(rng, (1, 1, 2)))]
             tries = line in (REPLICA, STRANGER) and chance(rng, 30)  # it must be refused
@@ -318,15 +394,20 @@ class Author:
         return any(item.key == name for item in set(self._before) ^ set(self._known))
 
     def _look(self, key: str) -> Words:
-        return self._drawer.look(self._known, key, TIME_MS)
+        """Return the command that reads all of a key, or that did until the last change."""
+        is_there = self._model.contents(self._known, key, TIME_MS)
+        return self._drawer.look(self._known if is_there else self._before, key, TIME_MS)
 
     def _drawn(self, known: Any, *, reads: bool) -> Words:
         rng = self._rng
         group = pick(rng, list(self._drawers)) if chance(rng, 10) else self._group
         drawers = self._drawers[group]
         drawer = drawers.several if known and chance(rng, 20) else drawers.every
+        return self._drawn_by(drawer, known, reads=reads)
+
+    def _drawn_by(self, drawer: Drawer, known: Any, *, reads: bool) -> Words:
         words = drawer.draw(
-            rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=self._times
+            self._rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=self._times
         ).words
         if "BLOCK" in words:
             return self._look(self._key())

@@ -19,6 +19,7 @@ from harness.clients import DEFINITE_CODES, ConnectFailed, Lender, RedisConnecti
 from harness.history.dialogues import (
     ANSWER,
     ELSEWHERE,
+    HANG_UP,
     KEYS,
     MOVE,
     PAUSE,
@@ -33,6 +34,7 @@ from harness.topology import Shard
 REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
 # Other errors that say so: a script has named a key of another shard; a command was renamed.
 REFUSING: Final = ("non local key", "unknown command")
+DOWN: Final = "The cluster is down"
 PATIENCE_S: Final = 0.7  # for a reply
 LOOK_S: Final = 0.02  # between two looks at who the primary is
 LONGEST_S: Final = 3.0  # of a dialogue
@@ -41,7 +43,8 @@ _BROKEN: Final = (rx.RedisError, OSError, EOFError)
 
 class Line:
     """A connection of a dialogue. `waiting`: the steps that have no reply yet. `is_silent`: a reply
-    did not come in time. `is_spoilt`: it has broken, or something was refused on it."""
+    did not come in time. `is_spoilt`: it has broken, or something was refused on it.
+    `is_down`: for want of a primary."""
 
     def __init__(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:
         self.node = node
@@ -49,12 +52,12 @@ class Line:
         self.readonly = readonly
         self.waiting: deque[int] = deque()
         self.reading: asyncio.Task[None] | None = None
-        self.is_silent = self.is_spoilt = self.is_broken = False
+        self.is_silent = self.is_spoilt = self.is_broken = self.is_down = False
 
 
 class Player:
     """Plays one dialogue. `heard`: for each step. `nodes`: by line. `error`: the last that a line
-    has met."""
+    has met. `outlived`: see `Transcript`."""
 
     def __init__(
         self, lender: Lender, names: Mapping[str, str], encode: Callable[[Any], bytes], turn: int
@@ -64,6 +67,7 @@ class Player:
         self.heard: list[Heard | None] = []
         self.nodes: dict[str, str] = {}
         self.error = "nothing was answered"
+        self.outlived: int | None = None
         self._lender = lender
         self._names = names
         self._short = {name.encode().decode("latin-1"): short for short, name in names.items()}
@@ -97,6 +101,9 @@ class Player:
                 await self._await_move(step.then_ms / 1000)
             elif step.line == PAUSE:
                 await self._rest(step.then_ms, list(self._lines.values()))
+            elif step.name == HANG_UP:
+                await self._leave(step.line, at)
+                await self._rest(step.then_ms, [])
             else:
                 line = await self._line(step.line)
                 if line is not None:
@@ -146,6 +153,14 @@ class Player:
         line = self._lines[name]
         return None if line is None or line.is_broken else line
 
+    async def _leave(self, name: str, at: int) -> None:
+        """Close a line, whatever it waits for."""
+        line, self._lines[name] = self._lines.get(name), None
+        if line is not None:
+            await _stop_reading(line)
+            await line.connection.close()
+            self.heard[at] = Heard(math.ceil(self.passed))
+
     async def _send(self, line: Line, steps: Sequence[Step], which: range) -> None:
         for at in which:
             self.heard[at] = Heard(math.floor(self.passed))
@@ -184,6 +199,8 @@ class Player:
             at = line.waiting.popleft()
             sent = self.heard[at]
             assert sent is not None
+            if line.is_down and self.outlived is None:
+                self.outlived = at
             self.heard[at] = Heard(sent.sent, math.ceil(self.passed), self._plain(reply, line))
 
     def _plain(self, reply: Any, line: Line) -> Any:
@@ -197,6 +214,7 @@ class Player:
         code = error_code(reply)
         if code in REFUSALS or any(text in str(reply) for text in REFUSING):
             self.error, line.is_spoilt = f"{code} {reply}", True
+            line.is_down |= DOWN in str(reply)
             return {"error": REFUSED}
         return {"error": code}
 
@@ -220,14 +238,18 @@ class Player:
         """Give the lines back on which nothing is left, and close the others. A node whose line has
         broken has probably ended those that are idle, too."""
         for line in filter(None, self._lines.values()):
-            if line.reading is not None and line.reading.cancel():
-                await asyncio.gather(line.reading, return_exceptions=True)
+            await _stop_reading(line)
             if line.waiting or line.is_spoilt or self.passed >= LONGEST_S * 1e6:
                 await line.connection.close()
             else:
                 self._lender.take_back(line.node, line.connection, readonly=line.readonly)
             if line.is_broken:
                 await self._lender.forget(line.node)
+
+
+async def _stop_reading(line: Line) -> None:
+    if line.reading is not None and line.reading.cancel():
+        await asyncio.gather(line.reading, return_exceptions=True)
 
 
 def _script(lengths: Sequence[int], *, loop: bool) -> str:

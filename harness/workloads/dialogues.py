@@ -41,6 +41,7 @@ from harness.history.dialogues import (
 )
 from harness.history.operations import Op
 from harness.targets import Disturbance
+from harness.topology import slot_of
 from harness.workloads.base import WorkloadOptions, log_claims
 from harness.workloads.command_server import ask_server, loop_ms, model_of
 from harness.workloads.dialogue_drawing import Author, Drawers, Features, drawers_of
@@ -112,6 +113,7 @@ class Dialogues:
             replicas="replica-prefixes" in self._options.promises,
             flushes=number % PERIOD in FLUSHING and self._options.owned and self._is_fenced,
             loops=number % PERIOD in LOOPING,
+            moving=self._options.moving,
         )
         steps = Author(rng, self._model, self._drawers, features).draw()
         lines = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
@@ -121,7 +123,10 @@ class Dialogues:
         return None  # each dialogue ends with a look at its keys
 
     def claims(self) -> dict[str, Checker]:
-        explained = ExplainedDialogues(self._model, logged="log" in self._options.promises)
+        promises = self._options.promises
+        explained = ExplainedDialogues(
+            self._model, logged="log" in promises, closes="closes-when-down" in promises
+        )
         return {
             "dialogues": explained,
             "unlike-the-model": UnlikeInDialogues(explained),
@@ -146,6 +151,8 @@ class Dialogues:
             for step, its in zip(steps, player.heard, strict=True)
             if its is not None and its.answered is not None
         ]
+        if self._is_fenced and slot_of(names[KEYS[0]]) != slot_of(names[ELSEWHERE]):
+            _check_slots(answered)
         sent = [step for step, its in zip(steps, player.heard, strict=True) if its is not None]
         flushes = any(step.name in FLUSHES for step in sent)  # others must know where it went
         if not (flushes or any(_is_data(step, reply) for step, reply in answered)):
@@ -157,6 +164,7 @@ class Dialogues:
             began_ms=began_ms, took=round(player.passed),
             several=several or len(lender.topology().shards) > 1,
             demoted=any(isinstance(role, list) and role[0] != "master" for role in roles),
+            outlived=player.outlived,
         )  # fmt: skip
         told = msgspec.json.decode(msgspec.json.encode(transcript))
         return op.completed("ok", value=[number, told])
@@ -192,6 +200,14 @@ class Dialogues:
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         return []
+
+
+def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
+    """Raise `WrongReply` if a command on keys of two slots was not refused."""
+    for step, reply in answered:
+        crosses = not step.script and ELSEWHERE in step.commands[0] and KEYS[0] in step.commands[0]
+        if crosses and not isinstance(reply, dict):
+            raise WrongReply(step.name, reply, "CROSSSLOT: its keys are of two slots")
 
 
 def _is_data(step: Step, reply: Any) -> bool:

@@ -58,7 +58,7 @@ class MemoryDB(OperatorCommands):
 
     name = "memorydb"
     version = f"memorydb_py {VERSION}"
-    promises = frozenset({"replica-prefixes", "log", "fenced"})
+    promises = frozenset({"replica-prefixes", "log", "fenced", "closes-when-down"})
     depends_on: frozenset[Disturbance] = frozenset(
         {"links", "processes", "disks", "roles", "clock-rate"}
     )

@@ -18,6 +18,7 @@ from targets.memorydb_py.node.admission import TRYAGAIN
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.waits import Waits
 from targets.servers.transactions import Transactions
 
 Patch = pytest.MonkeyPatch
@@ -64,6 +65,18 @@ def those_who_left_are_served(patch: Patch) -> None:
 
     def remove(self: Blocking, session: Connection) -> Any:
         return None if session.closing and self._serving is None else right(self, session)
+
+    patch.setattr(Blocking, "remove", remove)
+
+
+def those_who_left_pop(patch: Patch) -> None:
+    """Not by BLMOVE, which may wake itself without end."""
+    right = Blocking.remove
+
+    def remove(self: Blocking, session: Connection) -> Any:
+        on = self.on(session) if session.closing and self._serving is None else None
+        pops = on is not None and b"POP" in on.again[on.keys[0]][0]
+        return None if pops else right(self, session)
 
     patch.setattr(Blocking, "remove", remove)
 
@@ -145,6 +158,21 @@ def copies_forget_times_to_live(patch: Patch) -> None:
     patch.setattr(PythonEngine, "apply", apply)
 
 
+def wait_forgets_what_is_not_committed(patch: Patch) -> None:
+    right = Waits.add
+
+    def add(self: Waits, session: Connection, wanted: int, timeout_ms: int) -> None:
+        session.written = min(session.written, self._log.committed)
+        right(self, session, wanted, timeout_ms)
+
+    patch.setattr(Waits, "add", add)
+
+
+def wait_counts_the_primary(patch: Patch) -> None:
+    right = Waits.reached
+    patch.setattr(Waits, "reached", lambda self, position: right(self, position) + 1)
+
+
 class Told(NamedTuple):
     """A lie, and a run that notices it: at least one of the `claims` is invalid."""
 
@@ -169,5 +197,9 @@ LIES: dict[str, Told] = {
     "XACK not logged": Told(is_not_logged(b"XACK"), "stream", {"log-audit"}),
     "RENAME forgets": Told(a_renamed_key_lives_for_ever, "ttl", {"ttl"}),
     "copies forget": Told(copies_forget_times_to_live, "ttl", {"ttl"}, nemesis="cut-and-kill"),
+    "WAIT in a pipeline": Told(wait_forgets_what_is_not_committed, "wait", {"replies"}),
+    "WAIT counts too many": Told(wait_counts_the_primary, "wait", {"replies"}),
+    "served after a hang-up": Told(those_who_left_pop, "dialogues", {"dialogues"}),
+    "replicas forget": Told(copies_forget_times_to_live, "dialogues", {"dialogues"}),
     "XCLAIM not logged": Told(is_not_logged(b"XCLAIM"), "stream", {"log-audit"}),
 }

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness import campaign
-from harness.checkers.claims.dialogues import EARLY, WRONG
+from harness.checkers.claims.dialogues import WRONG
+from harness.checkers.claims.durable import EARLY
 from harness.errors import UsageError
 from harness.history.record import Results
 from harness.points import listening

@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from harness.checkers.claims.commands import error_in
 from harness.history.columns import freeze
-from harness.history.dialogues import REFUSED, REPLICA, Heard, Step, Words
+from harness.history.dialogues import HANG_UP, REFUSED, REPLICA, Heard, Step, Words
 
 FLUSHES: Final = ("FLUSHALL", "FLUSHDB")
 UNKNOWN: Final = "no reply"  # in the place of one; no value of a dialogue is this text
@@ -25,7 +25,7 @@ class Action(NamedTuple):
     `do`: the `commands` were executed, with these `replies`. `exec`: so they were by EXEC; `nil`:
     EXEC executed nothing, as a watched key had changed. `watch`: of the keys in `commands`.
     `unwatch`; `doubt`: it is not known what the line watches from now on. `is_late`: the node may
-    be behind."""
+    be behind. `left`: when the client closed the connection."""
 
     kind: Literal["do", "exec", "nil", "watch", "unwatch", "doubt"]
     step: int
@@ -35,6 +35,7 @@ class Action(NamedTuple):
     replies: tuple[Any, ...] = ()
     is_late: bool = False
     is_script: bool = False
+    left: int | None = None
 
     @property
     def flushes(self) -> bool:
@@ -80,7 +81,9 @@ class _Line:
         error = error_in(its.reply) if known else None
         action = Action("do", at, its.sent, its.answered, is_late=step.line == REPLICA)
         name = step.name
-        if name in ("EXEC", "DISCARD"):
+        if name == HANG_UP:
+            self.actions = [each._replace(left=its.sent) for each in self.actions]
+        elif name in ("EXEC", "DISCARD"):
             self._end(action, name, its.reply, error)
         elif self._queued is not None:
             if known and error is None and its.reply != "QUEUED":

@@ -24,6 +24,7 @@ from harness.models.base import INCONSISTENT
 BUDGET: Final = 20_000  # states
 FOREVER: Final = 1 << 60
 FAST_CLOCK: Final = 0.7  # of its time-out a command waits at least, by any clock
+NOTICED_US: Final = 25_000  # after which a prompt server knows that a client has left
 CLEAN, MAYBE, TOUCHED = range(3)  # whether a watched key was changed
 # Redis does not take what these do to a key for a change of it.
 _UNNOTICED: Final = ("XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "XGROUP", "XSETID")
@@ -34,13 +35,15 @@ class Circumstances(NamedTuple):
     """`began_ms`: the servers' time at 0 µs. `durable`: returns the earliest time at which a write
     is durable that was sent at a time. `is_calm`: no fault may have made a transaction fail, or
     kept a client from its element. `several`: there are shards, which FLUSHALL does not reach.
-    `spare_ms`: by so much the model's deadlines are wider than the clocks need."""
+    `spare_ms`: by so much the model's deadlines are wider than the clocks need. `lag_us`: within
+    so much every node hears of a write, and of a slot that has moved; None if that is not known."""
 
     began_ms: int
     durable: Callable[[int], int]
     is_calm: bool
     several: bool
     spare_ms: int
+    lag_us: int | None = None
 
 
 class Guard(NamedTuple):
@@ -159,7 +162,7 @@ class Search:
         self, place: Place, moment: int, keys: set[bytes], action: Action
     ) -> list[tuple[Place, int]]:
         """Return the places in which some of these keys have expired before an action. An expiry is
-        a write like others."""
+        a write like others, but WATCH takes a key for expired without deleting or showing it."""
         found = [(place, moment)]
         for item in place.data:
             if item.deadline is None or item.key not in keys:
@@ -171,7 +174,7 @@ class Search:
             expired = [
                 (
                     _changed(before, tuple(i for i in before.data if i is not item), {item.key}),
-                    max(at, self._at.durable(earliest)),
+                    max(at, earliest if action.kind == "watch" else self._at.durable(earliest)),
                 )
                 for before, at in found
             ]
@@ -185,12 +188,27 @@ class Search:
         for words, reply in zip(action.commands, action.replies, strict=True):
             places = [after for each in places for after in self._one(each, action, words, reply)]
             waits = _waits_us(words) if action.kind == "do" and reply is None else None
-            if waits is not None and self._at.is_calm:
-                moment = max(moment, action.sent + round(waits * FAST_CLOCK))
+            if waits is not None:
+                moment = max(moment, action.sent + self._waited_us(action, waits))
+        if self._is_over(action, moment):
+            return
         for after in places:
             wrote = after.data != place.data
             self.wrote |= wrote and action.answered is not None and not action.flushes
             yield after, max(moment, self._at.durable(action.sent)) if wrote else moment
+
+    def _waited_us(self, action: Action, waits_us: float) -> int:
+        """Return for how long after it was sent a command that timed out found nothing."""
+        if self._at.is_calm and not action.is_late:
+            return round(waits_us * FAST_CLOCK)
+        lag_us = self._at.lag_us
+        return -FOREVER if lag_us is None or waits_us <= lag_us else round(waits_us) - lag_us
+
+    def _is_over(self, action: Action, moment: int) -> bool:
+        """Return whether a command can't be executed any more, as its client has left."""
+        if action.left is None or not self._at.is_calm or self._at.lag_us is None:
+            return False
+        return moment > self._at.durable(action.left + NOTICED_US)
 
     def _one(self, place: Place, action: Action, words: Any, reply: Any) -> Iterator[Place]:
         """Yield the places after a command with a reply."""

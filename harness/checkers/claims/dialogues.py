@@ -15,29 +15,33 @@ from harness.checkers.claims.dialogue_actions import (
 )
 from harness.checkers.claims.dialogue_flushes import Flushes
 from harness.checkers.claims.dialogue_search import Circumstances, Search, TooHard
-from harness.checkers.claims.durable import SlowSyncs
+from harness.checkers.claims.durable import EARLY, SlowSyncs
 from harness.checkers.claims.expiry import ClockErrors
 from harness.checkers.claims.findings import Findings, Row, seconds
 from harness.checkers.claims.promotions import terms_of_primaries
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
-from harness.history.dialogues import Heard, steps_of, transcript_of
+from harness.history.dialogues import HANG_UP, Heard, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
 WRONG: Final = "replies contradict what was said before in a dialogue"
-EARLY: Final = "replies show a write before it can be durable"
+OUTLIVED: Final = "connections go on after a node has said that the cluster is down"
+LAG_US: Final = 40_000  # of a simulated network that no fault disturbs, with room to spare
+SYNCS: Final = 3  # in a row at most, until a replica has a write; each up to twice the least
 ROUNDED_MS: Final = 3  # all that a simulated clock errs by without a fault
 HARD_PERCENT: Final = 5  # of the dialogues may be too hard for the search
 
 
 class ExplainedDialogues:
     """The claim that one server could have given the replies of each dialogue. `logged`: it
-    promises that what it shows is durable. `unlike`: replies that were left out, see
-    `UnlikeInDialogues`."""
+    promises that what it shows is durable. `closes`: and that it answers nothing more on a
+    connection on which it has said that the cluster is down. `unlike`: replies that were left out,
+    see `UnlikeInDialogues`."""
 
-    def __init__(self, model: Any, *, logged: bool) -> None:
+    def __init__(self, model: Any, *, logged: bool, closes: bool = False) -> None:
         self._model = model
+        self._closes = closes
         self._logged = logged
         self.unlike: Findings | None = None
 
@@ -48,6 +52,7 @@ class ExplainedDialogues:
         run = _Run(
             Flushes(recorded), syncs if self._logged else None, _calm_until(recorded, syncs),
             max(0, clocks.usual // 10**6 - ROUNDED_MS) if is_simulated else 0,
+            _prompt_until(recorded, syncs) if self._logged else 0, self._closes,
         )  # fmt: skip
         self.unlike = Findings(recorded)
         judged = hard = replies = wrote = 0
@@ -99,14 +104,35 @@ def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
     return min(times, default=recorded.ended_at)
 
 
+def _prompt_until(recorded: Recorded, syncs: SlowSyncs) -> int:
+    """Return until when all messages came soon: in a simulation with the usual network, while
+    faults did no more than to slow down disks and to move slots."""
+    record = recorded.record
+    if record is None or not record.environment.simulated or record.spec.world is not None:
+        return 0
+    others = [
+        began.time
+        for began, _ in recorded.events.faults()
+        if began.what.number not in syncs.faults and began.what.fault != "move-slots"
+    ]
+    first: dict[str, str | None] = {}
+    terms = terms_of_primaries(recorded)
+    # What made a primary go may have begun well before.
+    changed = [time - 10**9 for time, shard, node in terms if first.setdefault(shard, node) != node]
+    return min(others + changed, default=recorded.ended_at)
+
+
 class _Run(NamedTuple):
     """What the dialogues of a run have in common. `syncs`: if what is shown must be durable.
-    `calm_until`: in ns. `spare_ms`: see `Circumstances`."""
+    `calm_until`, `prompt_until`: in ns. `spare_ms`: see `Circumstances`. `closes`: see
+    `ExplainedDialogues`."""
 
     flushes: Flushes
     syncs: SlowSyncs | None
     calm_until: int
     spare_ms: int
+    prompt_until: int
+    closes: bool
 
 
 class _Dialogue:
@@ -120,6 +146,10 @@ class _Dialogue:
         self._steps, self._transcript = steps_of(pair.invoke.value), transcript_of(pair.value)
         self._began = pair.done.time - self._transcript.took * 1000
         self._is_calm = pair.done.time < run.calm_until
+        self._closes = run.closes
+        self._lag_us = None
+        if run.syncs is not None and pair.done.time < run.prompt_until:
+            self._lag_us = LAG_US + 2 * SYNCS * run.syncs.longest // 1000
         self._flushes = run.flushes.beside(pair, self._transcript)
         self._heard = {at: its for at, its in enumerate(self._transcript.heard) if its is not None}
         times = {at: its.answered for at, its in self._heard.items() if its.answered is not None}
@@ -128,6 +158,9 @@ class _Dialogue:
     def judge(self, findings: Findings, unlike: Findings) -> bool:
         """Add the first reply that no order explains, if there is one, and those that were left
         out. Return whether a write was answered. Raises `TooHard`."""
+        if self._closes and self._transcript.outlived is not None:
+            why = ", after it had said there that the cluster is down"
+            self._tell(findings, OUTLIVED, self._transcript.outlived, why)
         try:
             search = self._search(len(self.answered))
         except Impossible as e:
@@ -161,6 +194,7 @@ class _Dialogue:
             self._is_calm,
             transcript.several,
             self._spare_ms,
+            self._lag_us,
         )
         lines = list(actions_of(self._steps, heard).values())
         return Search(self._model, lines, self._flushes, circumstances)
@@ -192,7 +226,7 @@ class _Dialogue:
         return f"; it shows {what}, while each sync of a disk took {least_ms:.0f} ms or more"
 
     def _may_write(self, at: int) -> bool:
-        commands = self._steps[at].commands
+        commands = () if self._steps[at].name == HANG_UP else self._steps[at].commands
         return any(w[0] in FLUSHES or not self._model.reads("read", (w,)) for w in commands)
 
     def _said(self, at: int) -> str:

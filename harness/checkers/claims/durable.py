@@ -6,12 +6,14 @@ from typing import Final
 
 from harness.history.recorded import Recorded
 
+EARLY: Final = "replies show a write before it can be durable"
 SYNC: Final = "fsync_ms"  # what a fault that slows down all disks tells of itself
 
 
 class SlowSyncs:
     """The times in which each sync of every disk took at least so long. A write that is sent then
-    needs a sync that begins after it. `faults`: the numbers of those that say so."""
+    needs a sync that begins after it. `faults`: the numbers of those that say so. `longest`: the
+    most that any of them says, in ns."""
 
     def __init__(self, recorded: Recorded) -> None:
         slow = [
@@ -30,6 +32,7 @@ class SlowSyncs:
             )
             for began, _ in slow
         ]
+        self.longest: int = max((sync for _, _, sync in self._times), default=0)
 
     def durable(self, sent: int) -> int:
         """Return the earliest time at which a write is durable that was sent at a time, in ns."""

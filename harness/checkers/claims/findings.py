@@ -30,7 +30,7 @@ _NOUNS: Final = {noun: noun[:-1] for noun in (
 )} | {"copies": "copy", "processes": "process", "pushes": "push", "replies": "reply"}  # fmt: skip
 _VERBS: Final = {
     "are": "is", "were": "was", "have": "has", "do": "does", "contradict": "contradicts",
-    "differ": "differs", "disagree": "disagrees", "lack": "lacks",
+    "differ": "differs", "disagree": "disagrees", "lack": "lacks", "show": "shows",
 }  # fmt: skip
 _PRONOUNS: Final = {
     "them": "it", "their": "its", "they were": "it was", "they": "it", "those": "the one",

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
+from harness.checkers.claims.durable import EARLY, SlowSyncs
 from harness.checkers.claims.findings import (
     Findings,
     answered_by,
@@ -68,9 +69,10 @@ class Atomic(Protocol):
 class LogAudit:
     """Every acknowledged write is in the log once, no failed one is, one of unknown outcome is at
     most once; the effects of one operation are in one entry; every value that was read had been
-    committed; every node and every snapshot has the digest of a replay of the log; entries that
-    were read from several copies of the log are equal; a shard that takes slots over has their keys
-    as the other one had them.
+    committed; while disks are slow, no write is answered or read before one sync has passed; every
+    node and every snapshot has the digest of a replay of the log; entries that were read from
+    several copies of the log are equal; a shard that takes slots over has their keys as the other
+    one had them.
 
     Needs the events `LogRead` and `Digests`, at the end.
     """
@@ -95,6 +97,7 @@ class LogAudit:
         findings = Findings(recorded)
         self._wrong(findings, recorded, logged)
         self._split(findings, recorded, entries)
+        self._early(findings, recorded)
         problems = [f"{n} {what}" for what, n in findings.counts.items()]
         wrong = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
@@ -154,6 +157,33 @@ class LogAudit:
                 for effect in () if committed.issuperset(shown) else shown:
                     if effect not in committed:
                         note(UNCOMMITTED, p)
+
+    def _early(self, findings: Findings, recorded: Recorded) -> None:
+        """Add the operations that were answered before a write that they made or showed could be on
+        any disk. That needs no failure which loses it."""
+        syncs = SlowSyncs(recorded)
+        if not syncs.faults:
+            return
+        due: dict[tuple[str, ...], tuple[int, Pair]] = {}
+        for p in recorded.pairs:
+            op = p.done if p.type == "ok" and p.done is not None else p.invoke
+            durable = syncs.durable(p.invoke.time)
+            if durable > p.invoke.time and p.type != "fail":
+                due |= dict.fromkeys(self._workload.effects(op), (durable, p))
+        for p in recorded.pairs:
+            if p.type != "ok" or p.done is None:
+                continue
+            effects = (*self._workload.effects(p.done), *self._workload.shown(p.done))
+            for durable, write in (due[effect] for effect in effects if effect in due):
+                if p.done.time < durable:
+                    sent_ms = (p.done.time - write.invoke.time) / 1e6
+                    sentence = (
+                        f"{_who_did(p)}, {sent_ms:.1f} ms after the write was sent, while a sync "
+                        f"of a disk took {(durable - write.invoke.time) / 1e6:.0f} ms or more"
+                    )
+                    both = [write] if write is p else [write, p]
+                    findings.add(EARLY, sentence, [(each, _did(each)) for each in both])
+                    break
 
     def _split(
         self, findings: Findings, recorded: Recorded, entries: Sequence[Sequence[tuple[str, ...]]]

@@ -12,7 +12,7 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.replay import Inapplicable, check
 from targets.memorydb_py.slots.hashing import slot_of
-from targets.memorydb_py.slots.moves import Moves, among, concerning
+from targets.memorydb_py.slots.moves import FLUSHES, Moves, among, concerning
 
 ERRORS = (Inapplicable, entries.Undecodable)  # of `replay`
 
@@ -27,13 +27,14 @@ class Replayed:
     """What a log makes. `effects`: (n, [words]) of every entry that has some. `digest`: of the data
     in the end; `digests`: at positions. `given`, `taken`: by the name of a move, a digest of the
     keys that another shard got, or that came from one, and of the writes that made them meanwhile;
-    None for a move that was aborted."""
+    None for a move that was aborted. `spared`: moves to this shard whose keys a FLUSHALL left."""
 
     effects: list[tuple[int, list[list[str]]]] = field(default_factory=list)
     digest: str = ""
     digests: dict[int, str] = field(default_factory=dict)
     given: dict[str, str | None] = field(default_factory=dict)
     taken: dict[str, str] = field(default_factory=dict)
+    spared: set[str] = field(default_factory=set)
 
 
 def replay(
@@ -70,6 +71,8 @@ class _Moved:
 
     def forward(self, entry: entries.Effects) -> None:
         """Note an entry with effects, before it is applied."""
+        if self._moves.incoming and any(effect[0].upper() in FLUSHES for effect in entry):
+            self._made.spared.update(self._moves.incoming)
         for move, out in self._moves.outgoing.items():
             if not out.committed:
                 commands = self._engine.commands
@@ -119,4 +122,6 @@ def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
                 changed[shard].append(f"{shard} owns slots by the move {move}, aborted by {source}")
             elif were != keys:
                 changed[shard].append(f"the move {move} from {source} to {shard} changed writes")
+            elif move in log.spared:
+                changed[shard].append(f"{shard} was flushed in the move {move}, and got its keys")
     return changed

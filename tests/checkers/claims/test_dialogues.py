@@ -8,11 +8,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.checkers.claims.dialogues import EARLY, WRONG, ExplainedDialogues
-from harness.checkers.claims.durable import SlowSyncs
+from harness.checkers.claims.dialogues import OUTLIVED, WRONG, ExplainedDialogues
+from harness.checkers.claims.durable import EARLY, SlowSyncs
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.environments.protocol import EnvironmentInfo
 from harness.history import History, Op, events
-from harness.history.dialogues import REFUSED, Heard, Step, Transcript
+from harness.history.dialogues import HANG_UP, REFUSED, Heard, Step, Transcript
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.workloads.command_server import model_of
@@ -21,6 +22,7 @@ from tests.support.claims import MS, record
 BEGIN, TOOK = 1000 * MS, 1000 * MS
 SLOW = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
 CUT = FaultBegan(fault="partition", did={})
+MOVE = FaultBegan(fault="move-slots", did={})
 _STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
 
 
@@ -43,7 +45,8 @@ def dialogue(number: int, text: str, **more: Any) -> list[Op]:
     for line in text.strip().splitlines():
         name, sent, answered, words, reply = _STEP.fullmatch(line.strip()).groups()
         script = "declared" if words.startswith("EVAL ") else ""
-        steps.append(Step(name, [words.removeprefix("EVAL ").split()], script=script))
+        said = [words] if words == HANG_UP else words.removeprefix("EVAL ").split()
+        steps.append(Step(name, [said], script=script))
         heard.append(Heard(int(sent) * 1000, int(answered) * 1000 if answered else None,
                            reply_of(reply)))  # fmt: skip
     nodes = {step.line: "n1" for step in steps}
@@ -60,6 +63,8 @@ def judged(
     fault: FaultBegan | None = None,
     logged: bool = True,
     server: str = "memorydb_py",
+    simulated: bool = False,
+    closes: bool = False,
     **more,
 ) -> Verdict:
     ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
@@ -70,8 +75,12 @@ def judged(
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    claim = ExplainedDialogues(model_of(server), logged=logged)
-    return claim.check(Recorded(History(ops), record(clock_error_ms=1)))
+    claim = ExplainedDialogues(model_of(server), logged=logged, closes=closes)
+    run = record(clock_error_ms=1)
+    if simulated:
+        environment = EnvironmentInfo(environment="simulated", simulated=True)
+        run = msgspec.structs.replace(run, environment=environment)
+    return claim.check(Recorded(History(ops), run))
 
 
 def kinds(verdict: Verdict) -> list[str]:
@@ -178,6 +187,42 @@ def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
     syncs = SlowSyncs(Recorded(History(ops)))
     times = [syncs.durable(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
     assert times == [60, 100, 170, 255, 350]
+
+
+def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
+    text = """a 0-60 SET k 1 PX 70 => OK\nb 80-81 WATCH k => OK\nb 82-130 GET k => nil
+        b 131-132 MULTI => OK\nb 131-132 GET k => QUEUED\nb 131-132 EXEC => <nil>"""
+    assert judged(text, fault=SLOW).valid is True
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("b 0-400 BLPOP k 0.4 => nil\na {0}-{0} RPUSH k w => :1", MOVE),
+        ("r 0-400 XREAD BLOCK 400 STREAMS k 0-0 => nil\na {0}-{0} XADD k 1-1 f w => 1-1", None),
+    ],
+    ids=["its slot moves", "at a replica"],
+)
+def test_who_waits_is_woken_where_news_travel_fast(text: str, fault: FaultBegan | None) -> None:
+    assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [WRONG]
+    assert judged(text.format(380), fault=fault, simulated=True).valid is True
+    assert judged(text.format(200), fault=CUT, simulated=True).valid is True
+    assert judged(text.format(200), fault=fault).valid is True
+
+
+def test_who_has_left_takes_nothing() -> None:
+    text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
+    assert kinds(judged(text.format(40, 0), simulated=True)) == [WRONG]
+    assert judged(text.format(40, 1), simulated=True).valid is True
+    assert judged(text.format(5, 0), simulated=True).valid is True, "it may not know it yet"
+    assert judged(text.format(40, 0), simulated=True, fault=CUT).valid is True
+    assert judged(text.format(40, 0)).valid is True
+
+
+def test_nothing_follows_clusterdown_where_that_is_promised() -> None:
+    text = f"a 0-1 SET k 1 => OK\nb 2-3 GET k => !{REFUSED}\nb 2-3 MULTI => OK"
+    assert kinds(judged(text, outlived=2, closes=True)) == [OUTLIVED]
+    assert judged(text, outlived=2).valid is True
 
 
 def test_a_fault_may_make_a_transaction_fail() -> None:

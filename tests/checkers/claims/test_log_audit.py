@@ -6,9 +6,18 @@ from typing import Any
 
 import pytest
 
+from harness.checkers.claims.durable import EARLY
 from harness.checkers.claims.log_audit import LogAudit
 from harness.history import History, Op
-from harness.history.events import DifferentKey, Digests, LogRead, What, operations
+from harness.history.events import (
+    DifferentKey,
+    Digests,
+    FaultBegan,
+    FaultEnded,
+    LogRead,
+    What,
+    operations,
+)
 from harness.history.recorded import Recorded
 
 
@@ -37,6 +46,31 @@ def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME)
     for what in noted:
         ops += operations(what, None, len(ops), len(ops))
     return LogAudit(Strings()).check(Recorded(History(ops)))
+
+
+@pytest.mark.parametrize(
+    ("sent", "written", "read", "early"),
+    [(10, 70, 65, 0), (10, 30, 65, 1), (10, 70, 30, 1), (90, 101, 102, 0), (110, 111, 112, 0)],
+)
+def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early: int) -> None:
+    """Syncs take 50 ms until 100 ms."""
+    ms = 10**6
+    ops = [
+        *operations(FaultBegan(fault="slow-disk", did={"fsync_ms": 50}), None, 0, 0),
+        *operations(FaultEnded(fault="slow-disk"), None, 0, 100 * ms),
+        Op(0, sent * ms, "invoke", 0, "set", 1),
+        Op(0, written * ms, "ok", 0, "set", 1, None, "n1", "primary"),
+        Op(0, sent * ms, "invoke", 1, "get", None),
+        Op(0, read * ms, "ok", 1, "get", 1, None, "n1", "primary"),
+        *operations(LogRead(entries=[(1, [["SET", "k", "1"]])]), None, 0, 200 * ms),
+        *operations(Digests(**SAME), None, 0, 200 * ms),
+    ]
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    verdict = LogAudit(Strings()).check(Recorded(History(ops)))
+    assert verdict.valid is not bool(early)
+    assert verdict.evidence.get("violations", {}) == ({EARLY: early} if early else {})
 
 
 def test_a_history_that_agrees_with_its_log_is_valid() -> None:

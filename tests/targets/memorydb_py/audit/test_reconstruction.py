@@ -51,6 +51,19 @@ def test_the_keys_that_a_move_gives_are_those_that_it_takes() -> None:
         assert taken((True, [copied]), *wrong)["m"] != given["m"]
 
 
+def test_a_flush_must_not_spare_the_keys_that_are_coming() -> None:
+    flush, begin = [[b"FLUSHALL"]], entries.Import("m", "s1", 2, "0-10")
+
+    def told(*log) -> list[str]:
+        return changed_by_moves({"s2": replayed(log_of(*log))})["s2"]
+
+    assert told(begin, flush, entries.Own("m")) == [
+        "s2 was flushed in the move m, and got its keys"
+    ]
+    assert told(flush, begin, entries.Own("m"), flush) == []
+    assert told(begin, flush, entries.Drop("m")) == []
+
+
 def test_an_aborted_move_gives_nothing() -> None:
     log = log_of([[b"SET", b"a", b"1"]], entries.Export("m", "s2", "0-16383"), entries.Abort("m"))
     assert replayed(log).given == {"m": None}
