@@ -119,7 +119,8 @@ class Target(Protocol):
     """The system under test, in an environment.
 
     `promises`: its guarantees: "replica-prefixes", reads of each replica are growing prefixes;
-    "fenced", a node that is not the primary refuses operations meant for it; and "log", its log can
+    "fenced", a node that is not the primary refuses operations meant for it; "closes-when-down", a
+    node closes a connection on which it has said that the cluster is down; and "log", its log can
     be audited. `depends_on`: the parts of the environment on which its correctness may depend;
     faults in other parts can't affect it. `alarms`: texts that indicate a crash if they are in the
     log of a process; `damage`: those that indicate that it found its data damaged, which only
@@ -292,7 +293,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     under them as it is, which prove nothing. `workloads`: those that suit them best; a hunt begins
     with each. `paced`: fields of the specification of a short run, see `Pace`. `bounds`: those
     that say what the target promises under just these faults and settings, such as
-    `max_unavailable_s`; nothing more is drawn for such a trial."""
+    `max_unavailable_s`; nothing more is drawn for such a trial. `storm`: as --storm."""
 
     nemesis: str
     nodes: int | None = None
@@ -301,6 +302,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     workloads: Sequence[str] = ()
     paced: Mapping[str, Any] = {}
     bounds: Mapping[str, Any] = {}
+    storm: bool = False
 
 
 class Pace(msgspec.Struct, frozen=True, kw_only=True):

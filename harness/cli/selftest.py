@@ -79,7 +79,7 @@ def row(hunt: Hunt) -> str:
     """Return a row of the table."""
     found = "yes" if hunt.found else "no"
     why = ", ".join(hunt.claims) or " ".join(hunt.error.split())
-    why = f"invalid without an effect of the bug: {hunt.command}" if hunt.accused else why
+    why = f"invalid, but not by the bug: {hunt.command}" if hunt.accused else why
     cells = (f"`{hunt.bug}`", found, why, hunt.runs, hunt.unknown, hunt.cpu_s,
              hunt.hits)  # fmt: skip
     return f"| {' | '.join(map(str, cells))} |"

@@ -26,6 +26,8 @@ from harness.hunt import lengths
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
+from harness.nemesis.turn import PartitionTurn
+from harness.nemesis.wipe_behind import WipeBehind
 from harness.registry import names
 from harness.running.assembly import assemble
 from harness.running.plan import incompatible
@@ -41,6 +43,7 @@ OLD_KEYS = 50  # of the workload `register`
 # Cycles in a run of a target that has a pace. Most bugs show in the first one that suits them;
 # others need what earlier ones have left.
 CYCLES = (1.25, 1.25, 3.25)
+STORM_CYCLES = 4.0  # a storm takes as long as so many cycles of one fault
 FIRST_CYCLES = 2.1  # of the runs that a hunt begins with
 # Two operations meet on a key within a window of milliseconds as often as the square of the
 # rate. So some runs have that, and a single cycle.
@@ -66,6 +69,7 @@ SETTINGS: Mapping[str, Sequence[Any]] = {
 WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.2, 1.2), "rest_s": (0.0, 0.1)}
 REAL_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
 MOST_FAULTS = 2  # that are named together, and one that widens them
+STORM_PERCENT, STORM_FAULTS = 40, 4  # how often those that are drawn have no cycles; how many
 WIDENED_PERCENT = 60  # how often there is that one
 ALL_PERCENT = 6  # how often the seed draws faults and world
 TRIAL_PERCENT = 60  # how often the faults are those of one of the target's trials
@@ -75,6 +79,7 @@ SUITED_PERCENT = 50  # how often the workload of a trial is one that suits it
 # Who gives other fields than these may change what a trial's bounds rest on.
 HARMLESS = frozenset({"target", "environment", "bug"})
 NOWHERE = Path("/nonexistent")  # the folder of runs that are only planned
+_CUTS = (Partition, PartitionTurn, WipeBehind)
 
 Fields = dict[str, Any]  # of a specification, and `cycles`
 
@@ -175,10 +180,16 @@ class Draws:
         whole = {**USUAL, **fields, "seed": self._seed, **given}
         whole["options"] = {name: text for each in options for name, text in each.items()}
         cycles, nemesis = whole.pop("cycles", 1), whole["nemesis"]
+        if given.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in given:
+            whole.pop("beyond_tolerance", None)  # a trial allows that only to its own faults
+        if whole.get("storm") and "rest_s" not in given:
+            whole.pop("rest_s", None)
         if self._pace is None:
             whole = lengths.usual(nemesis) | whole
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
+            if whole.get("storm"):  # no fault waits for the others
+                faults, cycles = faults[:1], STORM_CYCLES
             interval_s = whole.setdefault("interval_s", self._pace.interval_s)
             whole.setdefault("time_limit_s", lengths.short_s(nemesis, faults, interval_s, cycles))
         if whole["workload"] == "register":
@@ -204,7 +215,10 @@ class Draws:
             fields["nemesis"] = ALL
         else:
             chosen: list[str] = []
-            for _ in range(self._rng.randint(1, MOST_FAULTS)):
+            fields["storm"] = storm = self._pace is not None and self._happens(STORM_PERCENT)
+            for _ in range(
+                self._rng.randint(1, MOST_FAULTS) + storm * (STORM_FAULTS - MOST_FAULTS)
+            ):
                 chosen = self._with_one_more(chosen, fields)
             fields["nemesis"] = ",".join(chosen)
         if fields["nemesis"] != ALL and self._happens(WIDENED_PERCENT):
@@ -214,7 +228,8 @@ class Draws:
             if self._happens(SETTING_PERCENT):
                 self._set(fields, name)
         fields["cycles"] = self._rng.choice(CYCLES)
-        if self._pace and fields["nemesis"] != ALL and self._happens(BUSY_PERCENT):
+        in_cycles = fields["nemesis"] != ALL and not fields.get("storm")
+        if self._pace and in_cycles and self._happens(BUSY_PERCENT):
             fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
             fields.pop("time_limit_s", None)
         return fields
@@ -271,7 +286,7 @@ class Draws:
 def _clash(one: Fault, other: Fault) -> bool:
     """Return whether two faults are not to be named together. Two partitions mostly cut more than
     a target tolerates: one is skipped, and the run proves nothing."""
-    return incompatible(one, other) or (isinstance(one, Partition) and isinstance(other, Partition))
+    return incompatible(one, other) or (isinstance(one, _CUTS) and isinstance(other, _CUTS))
 
 
 def _setup(trial: Trial) -> Fields:
@@ -281,7 +296,8 @@ def _setup(trial: Trial) -> Fields:
 
 def _tried(trial: Trial) -> Fields:
     """Return all fields that a trial sets."""
-    return {**_setup(trial), "nemesis": trial.nemesis, **trial.paced, **trial.bounds}
+    return {**_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
+            **trial.paced, **trial.bounds}  # fmt: skip
 
 
 def _pairs(domains: Mapping[str, Iterable[str]]) -> list[tuple[str, str]]:

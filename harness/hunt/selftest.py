@@ -31,8 +31,8 @@ class Hunt(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of the hunt for a bug. `claims`: those that were invalid in the run that found
     it, and `command` repeats that run. `runs`, `cpu_s`: until then, or in all. `unknown`: runs
     without a verdict; `error`: the last one that ended a run. `hits`: how often the bug had an
-    effect in the code, in all runs. `accused`: a run was invalid in which it had none, so that
-    something else is wrong, with the code of the bug maybe; this ends the hunt, too."""
+    effect in the code, in all runs. `accused`: a run was invalid in which it had none, or is
+    so without the bug, too: something else is wrong, which also ends the hunt."""
 
     bug: str
     found: bool
@@ -95,6 +95,15 @@ def hunt(task: Task) -> Hunt:
     return done
 
 
+def _is_by_the_bug(outcome: Outcome) -> bool:
+    """Return whether the bug had an effect in a run, and the same run is not invalid without it."""
+    if not outcome.bug_hits:
+        return False
+    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+        right = msgspec.structs.replace(outcome.spec, bug=None)
+        return not run_one(right, Path(folder) / "right").violations
+
+
 def _one_more(task: Task, done: Hunt, draws: Draws) -> Hunt:
     spec = draws.next()
     folder = plan_run(task.folder / task.bug, spec.directory_name)
@@ -106,7 +115,7 @@ def _one_more(task: Task, done: Hunt, draws: Draws) -> Hunt:
             raise
         outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
     claims = list(dict.fromkeys(claim for claim, kind in outcome.violations))
-    accused = bool(claims) and task.bug != NO_BUG and outcome.bug_hits == 0
+    accused = bool(claims) and task.bug != NO_BUG and not _is_by_the_bug(outcome)
     if claims:
         campaign.report(campaign.judged_before(folder))
     else:

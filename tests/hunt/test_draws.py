@@ -15,7 +15,8 @@ from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
 from harness.targets import hunting_of
 
-MANY = 300
+MANY = 400
+FIRST = 110  # draws, among which are all that a hunt begins with
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -53,7 +54,7 @@ def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path)
 
 
 def test_every_workload_meets_strong_faults_first() -> None:
-    pairs = [(spec.workload, spec.nemesis) for spec in drawn("memorydb", 60)]
+    pairs = [(spec.workload, spec.nemesis) for spec in drawn("memorydb", FIRST)]
     assert set(pairs[: len(WORKLOADS)]) == {(w, "cut-and-kill") for w in WORKLOADS}
     suited = {
         (w, trial.nemesis) for trial in hunting_of("memorydb").trials for w in trial.workloads
@@ -108,13 +109,20 @@ def test_all_leaves_real_servers_time_to_elect() -> None:
 def test_a_seed_always_draws_the_same() -> None:
     assert drawn("memorydb", 60) == drawn("memorydb", 60)
     other = Draws("memorydb", 2)
-    assert [other.next().nemesis for _ in range(80)] != [s.nemesis for s in drawn("memorydb", 80)]
+    others = [other.next().nemesis for _ in range(FIRST + 10)]
+    assert others != [spec.nemesis for spec in drawn("memorydb", FIRST + 10)]
 
 
-def test_no_two_partitions_share_a_run() -> None:
+def test_no_two_partitions_share_a_cycle() -> None:
     """One of them would mostly be skipped, and the run would prove nothing."""
-    for spec in drawn("memorydb", 100):
-        assert spec.nemesis.count("partition") < 2
+    for spec in drawn("memorydb", FIRST + 60):
+        assert spec.storm or spec.nemesis.count("partition") < 2
+
+
+def test_only_the_faults_of_a_trial_go_beyond_the_tolerance() -> None:
+    assert any(spec.beyond_tolerance for spec in drawn("memorydb", FIRST))
+    others = drawn("memorydb", FIRST, nemesis="wipe,damage")
+    assert not any(spec.beyond_tolerance for spec in others)
 
 
 def test_what_is_given_stays() -> None:

@@ -108,7 +108,25 @@ def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
     outcome = hunt(Task("memorydb", "reads-not-held", 0, 60.0, tmp_path))
     assert (outcome.found, outcome.accused, outcome.hits) == (False, True, 0)
-    assert "invalid without an effect of the bug: harness run " in row(outcome)
+    assert "invalid, but not by the bug: harness run " in row(outcome)
+
+
+def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effects(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def harmless(right, hit, *given):
+        hit()
+        return right(*given)
+
+    bug = OF_MEMORYDB["reads-not-held"]._replace(broken=harmless)
+    monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", bug)
+    take_out = plant(OF_MEMORYDB["reply-before-commit"], lambda: None)
+    try:
+        outcome = hunt(Task("memorydb", "reads-not-held", 0, 60.0, tmp_path))
+    finally:
+        take_out()
+    assert (outcome.found, outcome.accused) == (False, True)
+    assert outcome.hits > 0
 
 
 def test_selftest_hunts_bugs_and_goes_on_where_it_ended(

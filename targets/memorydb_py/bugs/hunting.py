@@ -16,6 +16,12 @@ ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 # Faults that last for longer than the shard may stand still. With one that nodes do not notice,
 # replicas go on, too.
 LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
+# With leases so long disks may be slower than a connection is made anew.
+PATIENT = {"lease-ms": "4000", "backoff-ms": "7000"}
+# Few clients leave the processor to many faults.
+FEW = {"rate": 50.0, "concurrency": 10}
+STORMY = {**FEW, "interval_s": 0.45, "time_limit_s": 7.0}
+BEYOND = {**STORMY, "beyond_tolerance": True}  # no fault of it destroys data
 GOES_ON = {"max_unavailable_s": 1.6}
 ALL_GO_ON = {**GOES_ON, "write_concern": "wait=2"}
 
@@ -29,33 +35,63 @@ HUNTING = Hunting(
     trials=(
         Trial(nemesis="cut-and-kill"),
         # Commits take long, so that what is shown before one is seen.
-        Trial(nemesis="slow-disk", workloads=DIALOGUES * 2, paced=ALWAYS),
+        Trial(nemesis="slow-disk", paced=ALWAYS,
+              workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages")),
+        Trial(nemesis="slow-disk,reset", options=PATIENT, workloads=REGISTER * 2,
+              paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 4.0}),
+        Trial(nemesis="slow-disk", options={"max-waiting": "3"}, workloads=("list-append",),
+              paced=ALWAYS),
         # The primary stays, and in the end holds all that is not in the log.
         Trial(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
-        Trial(nemesis="move-slots", nodes=4, options=TWO, workloads=(*BOTH, "messages", "queue")),
+        Trial(nemesis="move-slots", nodes=4, options=TWO,
+              workloads=(*BOTH, "messages", "queue", "wait", *DIALOGUES),
+              paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0}),
         # A primary loses its place while clients use it.
         Trial(nemesis="partition-log", workloads=("replica-reads", "messages")),
         Trial(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
         Trial(nemesis="partition-acks", workloads=REGISTER),
-        Trial(nemesis="slow,partition-one-way", options=TIGHT, workloads=REGISTER, paced=LONG),
+        Trial(nemesis="partition-acks", workloads=DIALOGUES * 2,  # just after their long scripts
+              paced={"interval_s": 0.8, "rest_s": 1.9, "time_limit_s": 3.4}),
+        Trial(nemesis="partition-turn", options=TIGHT, workloads=COUNTER,
+              paced={**FEW, **LONG, "time_limit_s": 6.0}),
+        Trial(nemesis="partition-acks,partition-one-way,failover", options=TIGHT, storm=True,
+              workloads=REGISTER, paced=STORMY),
+        Trial(nemesis="partition-log,partition-one,pause", storm=True, workloads=REGISTER * 2,
+              paced={**STORMY, "interval_s": 0.8}),
+        Trial(nemesis="failover,reset", options={"snapshots": "400"}, storm=True,
+              workloads=("messages", *DIALOGUES), paced={"interval_s": 0.4, "time_limit_s": 3.0}),
         Trial(nemesis="clock-jump,partition-log", workloads=("ttl",)),
         Trial(nemesis="partition-log,clock-jump", options=TIGHT, workloads=COUNTER, paced=SOON),
         Trial(nemesis="pause-and-kill", workloads=REGISTER),
         Trial(nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}),
-        Trial(nemesis="failover,restart", options=NEVER, workloads=COUNTER, paced=SOON),
+        Trial(nemesis="failover,kill,restart", options=NEVER, storm=True, workloads=COUNTER * 3,
+              paced=STORMY),
         Trial(nemesis="ambush,failover", workloads=REGISTER, paced=RELAY),
+        Trial(nemesis="ambush,failover,kill", options=TIGHT, storm=True, workloads=COUNTER * 2,
+              paced={**STORMY, "interval_s": 0.9, "time_limit_s": 10.0}),
         # A replica falls behind, or begins anew.
         Trial(nemesis="partition-one", options=OFTEN, workloads=("wait", "messages", "sessions")),
         Trial(nemesis="restart", options=OFTEN, workloads=("replica-reads", *DIALOGUES),
               paced={"interval_s": 0.3, "time_limit_s": 3.0}),
+        Trial(nemesis="slow-disk,slow,partition-one", storm=True, workloads=("wait", "sessions"),
+              paced={"interval_s": 0.3, "time_limit_s": 3.5}),
+        Trial(nemesis="pause", options=OFTEN, workloads=COUNTER,  # past a trim
+              paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0}),
+        Trial(nemesis="damage-snapshot,restart", options=OFTEN, storm=True, workloads=COUNTER,
+              paced=STORMY),
         Trial(nemesis="damage-snapshot", workloads=("set",),
               paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0}),
         # The log gets another leader, which may lack something.
         Trial(nemesis="partition-azs", workloads=REGISTER, paced=RELAY),
         Trial(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=RELAY),
         Trial(nemesis="partition-az,wipe", workloads=REGISTER, paced=RELAY),
+        Trial(nemesis="wipe-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
+        Trial(nemesis="partition-azs,partition-az,slow-disk,restart", storm=True,
+              workloads=COUNTER * 4, paced=BEYOND),
         Trial(nemesis="split-and-kill", workloads=REGISTER),
         Trial(nemesis="slow-disk,power-all", options=OFTEN, workloads=("set", "replica-reads")),
+        Trial(nemesis="slow-disk,power-all", options=NEVER, workloads=("replica-reads",) * 2,
+              paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0}),
         Trial(nemesis="partition-azs,power-all"),
         Trial(nemesis="damage", workloads=REGISTER),
         # What is tolerated does not stop the shard for long.
@@ -69,9 +105,16 @@ HUNTING = Hunting(
         Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
         Trial(nemesis="move-slots,restart", nodes=4, options=TWO | OFTEN, workloads=("ttl",)),
         Trial(nemesis="slow-disk,move-slots", nodes=4, options=TWO, workloads=("list-append",)),
-        Trial(nemesis="move-slots,membership", nodes=6, options=THREE),
+        Trial(nemesis="move-slots,membership", nodes=6, options=THREE, workloads=REGISTER),
         Trial(nemesis="move-slots,partition-log", nodes=4, options=TWO, workloads=REGISTER),
         Trial(nemesis="ambush,move-slots", nodes=4, options=TWO, workloads=REGISTER),
+        Trial(nemesis="move-slots,failover,restart", nodes=4, options=TWO | OFTEN, storm=True,
+              workloads=("counter", "list-append", "register"),
+              paced={**STORMY, "interval_s": 0.6, "rate": 80.0}),
+        Trial(nemesis="slow-disk,move-slots,failover,restart", nodes=4, options=TWO | OFTEN,
+              storm=True, workloads=REGISTER, paced={**STORMY, "time_limit_s": 10.0}),
+        Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=COUNTER * 2,
+              paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0}),
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     pace=Pace(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
