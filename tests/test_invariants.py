@@ -69,6 +69,18 @@ def test_a_simulated_run_ends_there_and_is_invalid(tmp_path: Path, breaks, nemes
     assert replay(judged.run).identical
 
 
+def test_a_simulated_run_may_end_so_while_a_fault_begins(tmp_path: Path, breaks) -> None:
+    plan = tmp_path / "plan.json"
+    plan.write_text(
+        '[{"at_s": 0.5, "fault": "partition-turn", "until_s": 5, "arguments": {"deaf_ms": 3000}}]'
+    )
+    breaks(2.0)
+    judged = simulated(tmp_path / "run", plan=str(plan))
+    assert RULE in judged.results.why
+    ((began, _),) = judged.recorded.events.faults()
+    assert began.error == "the run ended meanwhile"
+
+
 def test_a_simulated_run_may_end_so_while_it_starts(tmp_path: Path, breaks) -> None:
     breaks(0.005)
     assert "invariants: " in simulated(tmp_path / "run").results.why

@@ -15,7 +15,7 @@ from harness.errors import HistoryError
 from harness.history import events
 from harness.history.events import Digests, LogEntry, LogRead
 from harness.history.files import LINE_BYTES_MAX, HistoryWriter
-from harness.history.operations import Op
+from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
 OTHERS_BYTES_MAX = 1 << 30  # of a line: Redis takes values of up to 512 MB
@@ -38,12 +38,15 @@ class Recorder:
         self._timer: asyncio.TimerHandle | None = None
         self._error: HistoryError | None = None
         self._held: list[Op] | None = None
+        self._open: Op | None = None  # of the nemesis
         self.index = 0  # of the next line
 
     def __call__(self, op: Op) -> None:
         """Record an operation; raises `HistoryError` if this or an earlier write failed."""
         if self._error is not None:
             raise self._error
+        if op.process == NEMESIS:
+            self._open = op if op.type == "invoke" else None
         if self._held is not None:
             self._held.append(op)
             self.index += 1
@@ -74,6 +77,13 @@ class Recorder:
         """Record an instantaneous event."""
         for op in events.operations(what, error, self.index, time):
             self(op)
+
+    def interrupt(self, time: int) -> None:
+        """Complete what the nemesis was doing when the run was ended, so that events can follow."""
+        if self._open is not None:
+            done = self._open.completed("info", error="the run ended meanwhile")
+            done.index, done.time = self.index, time
+            self(done)
 
     def note_log(self, log: Sequence[LogEntry], digests: Sequence[Digests], time: int) -> None:
         """Record an audit of the transaction logs, as lines below `LINE_BYTES_MAX`."""

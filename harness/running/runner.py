@@ -50,4 +50,5 @@ class Runner:
                     await phase(self._context)
             if run.broken:
                 begin_recording(self._context)
+                self._context.recorder.interrupt(self._context.now())
                 await look_for_crashes(self._context)
