@@ -144,6 +144,8 @@ class Author:
                 self._prolong()
             elif share < 28:
                 self._abandon()
+            elif share < 31:
+                self._relay()
             else:
                 self._round(later)
             if len(msgspec.json.encode(self._steps)) > BYTES_MAX:
@@ -198,6 +200,20 @@ class Author:
         self._steps.append(Step(self._lines[0], [self._done(fills)], ANSWER))
         self._steps.append(Step(self._lines[0], [self._look(fills[1])], ANSWER))
 
+    def _relay(self) -> None:
+        """Watch a key that is then written by a command which another one has woken."""
+        watcher, blocked, writer = self._lines
+        absent = [key for key in KEYS if not self._model.contents(self._known, key, TIME_MS)]
+        if len(absent) < 2:
+            return
+        source, sink = self._rng.sample(absent, 2)
+        moving = ["BLMOVE", source, sink, "LEFT", "RIGHT", str(BLOCK_MS[-1] / 1000)]
+        self._steps += [Step(watcher, [["WATCH", sink]], ANSWER), Step(blocked, [moving], 2)]
+        self._steps.append(Step(writer, [["RPUSH", source, "w"]], pick(self._rng, (1, ANSWER))))
+        self._done(["RPUSH", sink, "w"])
+        self._queue(watcher, [self._look(sink)])
+        self._steps += [Step(watcher, [["EXEC"]]), Step(PAUSE, [], ANSWER)]
+
     def _fill(self) -> None:
         rng = self._rng
         most = 7 if self._group == "stream" else 4
@@ -216,7 +232,7 @@ class Author:
         writer, *others = rng.sample(self._lines, len(self._lines))
         if features.replicas and chance(rng, 25):
             others[0] = REPLICA
-        if features.strangers and chance(rng, 20):
+        if features.strangers and chance(rng, 45 if features.moving else 20):
             others[1] = STRANGER
         begun = {line: self._begin(line) for line in others}
         share = rng.randrange(100)
@@ -250,13 +266,14 @@ class Author:
     def _begin(self, line: str) -> Words | None:
         """Begin something on a line, maybe. Return None, WATCH, MULTI or a command that blocks."""
         rng, share = self._rng, self._rng.randrange(100)
-        if share < 45:
+        moving = self._features.moving  # then a wait is worth most if it outlasts a move
+        if share < (35 if moving else 45):
             return None
         if line == REPLICA and self._group == "stream":
             self._steps.append(Step(line, [words := self._blocking(BLOCK_MS[-1])], 2))
             return words
         if share < 60 and line in self._lines:
-            words = self._blocking(pick(rng, BLOCK_MS))
+            words = self._blocking(pick(rng, BLOCK_MS[-1:] if moving else BLOCK_MS))
             self._steps.append(Step(line, [words], 2))
             return words
         begun: Words = ["MULTI"]

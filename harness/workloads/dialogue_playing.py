@@ -133,6 +133,7 @@ class Player:
             return None if shard is None else shard.primary
         shards = [shard] if name == REPLICA else self._lender.topology().shards
         others = [node for its in shards for node in its.nodes if node != shard.primary]
+        others += [its.primary for its in shards if its.primary in others]  # they execute scripts
         return others[self._turn % len(others)] if others else None
 
     # --- lines

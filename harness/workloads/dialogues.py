@@ -49,7 +49,7 @@ from harness.workloads.dialogue_playing import LONGEST_S, Player
 
 EVERY_NS: Final = NANOS // 40  # at most: a dialogue has some thirty commands
 # Of each so many dialogues, those that may have FLUSHALL, and loops.
-PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 76)
+PERIOD, FLUSHING, LOOPING = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
 
 

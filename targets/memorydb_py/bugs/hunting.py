@@ -18,6 +18,8 @@ ALWAYS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 LASTING = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With leases so long disks may be slower than a connection is made anew.
 PATIENT = {"lease-ms": "4000", "backoff-ms": "7000"}
+# So few dialogues that those with a long lease take more than a cycle.
+LOOPS = {"rate": 9.0, "concurrency": 20, "interval_s": 0.85, "rest_s": 0.2, "time_limit_s": 11.0}
 # Few clients leave the processor to many faults.
 FEW = {"rate": 50.0, "concurrency": 10}
 STORMY = {**FEW, "interval_s": 0.45, "time_limit_s": 7.0}
@@ -50,8 +52,8 @@ HUNTING = Hunting(
         Trial(nemesis="partition-log", workloads=("replica-reads", "messages")),
         Trial(nemesis="partition-log", options=TIGHT, workloads=BOTH, paced=LONG),
         Trial(nemesis="partition-acks", workloads=REGISTER),
-        Trial(nemesis="partition-acks", workloads=DIALOGUES * 2,  # just after their long scripts
-              paced={"interval_s": 0.8, "rest_s": 1.9, "time_limit_s": 3.4}),
+        Trial(nemesis="partition-log", workloads=DIALOGUES, paced=LOOPS),
+        Trial(nemesis="partition-acks", workloads=DIALOGUES, paced=LOOPS),
         Trial(nemesis="partition-turn", options=TIGHT, workloads=COUNTER,
               paced={**FEW, **LONG, "time_limit_s": 6.0}),
         Trial(nemesis="partition-acks,partition-one-way,failover", options=TIGHT, storm=True,
@@ -100,6 +102,9 @@ HUNTING = Hunting(
         Trial(nemesis="pause", workloads=COUNTER, paced=LASTING, bounds=GOES_ON),
         Trial(nemesis="slow-disk", options={"lease-ms": "600", "backoff-ms": "1000"},
               workloads=COUNTER, paced={**ALWAYS, "timeout_s": 2.0}, bounds={"max_p99_s": 1.0}),
+        Trial(nemesis="slow-disk,reset", options={"lease-ms": "1000", "backoff-ms": "2500"},
+              workloads=COUNTER, paced={**ALWAYS, "interval_s": 0.6, "time_limit_s": 5.0,
+                                        "timeout_s": 2.0}, bounds=GOES_ON),
         # A move of slots is disturbed.
         Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=("ttl", *DIALOGUES)),
         Trial(nemesis="slow-disk,move-and-kill", nodes=4, options=TWO, workloads=REGISTER),
