@@ -175,7 +175,8 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
     answer. `moving`: the moves that were still under way; `unowned`: the slots without an owner;
     `strays`: how many keys primaries have in slots of other shards, if any, None for one that did
     not answer; `after_ms`: since the nodes were first asked. `by_hand`: those of `moving` that the
-    harness itself makes, and had not ended though no node refused."""
+    harness itself makes, and had not ended though no node refused.
+    `changes`: how often another node became a primary meanwhile."""
 
     NAME: ClassVar[str] = "slots"
     owners: dict[str, str | None] = {}
@@ -184,6 +185,7 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
     strays: dict[str, int | None] = {}
     after_ms: int = 0
     by_hand: list[str] = []
+    changes: int = 0
 
 
 class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,6 +26,8 @@ async def owners(
     have `AGREE_S` after the last of them. `used`: the slots of the run's keys. `now`: returns the
     time in nanoseconds."""
     began = last_by_hand = now()
+    primaries: dict[str, str] = {}  # by shard
+    changes = 0
     while True:
         # Before the nodes are asked: one that ends now is still under way for some of them.
         by_hand = target.unfinished_moves() if isinstance(target, MovesByHand) else []
@@ -47,8 +49,12 @@ async def owners(
             strays = await _strays(target, said[0], used[:: len(used) // ASKED + 1])
             return SlotsSeen(
                 owners=told, moving=moving, unowned=unowned, strays=strays, after_ms=after_ms,
-                by_hand=by_hand,
+                by_hand=by_hand, changes=changes,
             )  # fmt: skip
+        for shard in target.topology().shards:
+            if shard.primary is not None:
+                changes += primaries.get(shard.name, shard.primary) != shard.primary
+                primaries[shard.name] = shard.primary
         await asyncio.sleep(LOOK_EVERY_S)
 
 

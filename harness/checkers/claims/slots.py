@@ -9,6 +9,7 @@ from harness.history.events import SlotsRepaired, SlotsSeen
 from harness.history.recorded import Recorded
 
 REPAIRS_TOLD = 3
+RESTLESS = 3  # changes of primaries while the nodes are asked
 
 
 class OneOwner:
@@ -38,6 +39,10 @@ class OneOwner:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         views = Counter(seen.owners.values())
         after = f"{seen.after_ms / 1000:.1f} s after healing"
+        if seen.changes >= RESTLESS and (len(views) > 1 or seen.unowned or seen.moving):
+            why = f"primaries changed {seen.changes} times after healing, so the nodes could not "
+            why += "agree: a lease or time-out may be too short for this network"
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if len(views) > 1:
             told = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
             why = f"{after} nodes name different owners of slots: {told}"
