@@ -12,6 +12,9 @@ from harness.errors import UsageError
 from harness.registry import load
 from harness.workloads.command_docs import Documented, read_docs, with_own_subcommands
 
+QUICK_MS = 1.0  # a round trip after which the server's clock is known well enough
+ASKING_MS = 700.0  # for how long it is asked again
+
 
 class Server(NamedTuple):
     """`model`: of its version. `commands`: those on keys. `ahead_ms`: its clock, from that of the
@@ -35,7 +38,7 @@ async def ask_server(connection: RedisConnection, workload: str) -> Server:
     if model.is_too_old:
         raise UsageError(f"--workload {workload} knows Redis from 6.2 on, not {version}")
     is_cluster = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
-    ahead_ms = await _clock_ms(connection) - loop_ms()
+    ahead_ms = await _ahead_ms(connection)
     try:
         info = await connection.call("COMMAND")
     except rx.ResponseError as e:
@@ -62,6 +65,17 @@ async def _version(connection: RedisConnection) -> str:
             if line.startswith(f"{name}_version:"):
                 return f"{name} {line.partition(':')[2].strip()}"
     return ""
+
+
+async def _ahead_ms(connection: RedisConnection) -> float:
+    """Return by how much the server's clock is ahead of the event loop's, at least. An answer is as
+    old as its way back was long, so after a slow one it is asked again, and the freshest counts."""
+    began, found = loop_ms(), []
+    while True:
+        sent = loop_ms()
+        found.append(await _clock_ms(connection) - loop_ms())
+        if loop_ms() - sent <= QUICK_MS or loop_ms() - began > ASKING_MS:
+            return max(found)
 
 
 async def _clock_ms(connection: RedisConnection) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,8 @@ from harness.history.record import Results
 from harness.points import listening
 from harness.results import plan_run
 from harness.spec import Spec
+from harness.workloads.command_server import _ahead_ms
+from tests.simulation.worlds import world
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
              "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
@@ -39,6 +42,24 @@ def test_a_bug_is_found_and_its_absence_too(
     right = run(tmp_path, **given)
     assert right.valid is True, right.why
     assert right.claims["dialogues"].evidence["replies"] > 500
+
+
+def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
+    """It took 80 ms in dialogues, all, seed 401815, and right replies to PTTL were called wrong."""
+
+    class Far:
+        def __init__(self) -> None:
+            self.ways_back = [0.08, 0.02, 0.0]
+
+        async def call(self, *command) -> list[int]:
+            now = asyncio.get_running_loop().time() + 5
+            await asyncio.sleep(self.ways_back.pop(0))
+            return [int(now), int(now % 1 * 1e6)]
+
+    async def ask() -> float:
+        return await _ahead_ms(Far())
+
+    assert world().run(ask()) == pytest.approx(5000, abs=0.01)
 
 
 def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(tmp_path: Path) -> None:
