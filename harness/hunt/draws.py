@@ -216,9 +216,8 @@ class Draws:
         else:
             chosen: list[str] = []
             fields["storm"] = storm = self._pace is not None and self._happens(STORM_PERCENT)
-            for _ in range(
-                self._rng.randint(1, MOST_FAULTS) + storm * (STORM_FAULTS - MOST_FAULTS)
-            ):
+            more = STORM_FAULTS - MOST_FAULTS if storm else 0
+            for _ in range(self._rng.randint(1, MOST_FAULTS) + more):
                 chosen = self._with_one_more(chosen, fields)
             fields["nemesis"] = ",".join(chosen)
         if fields["nemesis"] != ALL and self._happens(WIDENED_PERCENT):
