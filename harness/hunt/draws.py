@@ -8,8 +8,9 @@ First each workload meets the strongest faults that the target names, and then i
 the workloads that suit them. Later draws prefer what was drawn seldom, and mostly add a fault that
 widens the windows in which others do harm.
 
-Rejected: to vary further what had reached new points (`harness.points`). That found no more bugs
-than these draws, and made each run depend on the outcomes of earlier ones.
+No draw depends on the outcome of an earlier run, so a seed gives the same runs on any number of
+workers. That has a price: after the first runs, to repeat with other workloads what has reached
+rare points (`harness.points`) finds the bugs of moving slots sooner than these draws do.
 """
 
 from __future__ import annotations
