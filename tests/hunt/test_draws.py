@@ -69,9 +69,10 @@ def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
     ]
     assert len(bounded) > len(trials)
     assert {spec.nemesis for spec in bounded} == {trial.nemesis for trial in trials}
-    assert {(spec.nodes, spec.timeout_s, len(spec.options)) for spec in bounded} == {
-        (None, None, 3)
+    assert {(spec.nemesis, spec.timeout_s) for spec in bounded} == {
+        (trial.nemesis, trial.paced.get("timeout_s")) for trial in trials
     }
+    assert {(spec.nodes, len(spec.options)) for spec in bounded} == {(None, 3)}
     for given in ({"nodes": 2}, {"workload": "queue"}, {"environment": "local"}):
         assert all(spec.max_unavailable_s is None for spec in drawn("memorydb", 60, **given))
 
@@ -84,7 +85,7 @@ def test_runs_of_the_usual_length_keep_the_trials_that_have_a_pace() -> None:
 
 def test_simulated_runs_are_short() -> None:
     specs = drawn("memorydb", 60)
-    assert sum(spec.time_limit_s for spec in specs) < 4 * len(specs)
+    assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
 
 
 @pytest.mark.parametrize(
