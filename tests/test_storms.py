@@ -58,6 +58,12 @@ def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str)
     assert [each.error for each in ends if each.error] == []
 
 
+def test_a_fault_needs_no_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One of the user's that is a dataclass has none."""
+    monkeypatch.setattr("harness.nemesis.kill.Kill.__hash__", None)
+    assert assemble(Spec(**SIMULATED, nemesis="kill,pause", storm=True), tmp_path).plan.faults
+
+
 def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Path) -> None:
     plan = tmp_path / "plan.json"
     plan.write_text(

@@ -36,12 +36,15 @@ def draw_storm(
     """Draw a plan in which faults of several kinds overlap in any way, and none of one kind."""
     limit_ms, interval_ms = round(spec.time_limit_s * 1000), round(spec.fault_interval_s * 1000)
     planned: list[PlannedFault] = []
-    lasting: dict[Fault, tuple[int, Arguments]] = {}
+    lasting: dict[str, tuple[Fault, int, Arguments]] = {}  # by name: a fault may have no hash
+
+    def active() -> list[Fault]:
+        return [fault for fault, _, _ in lasting.values()]
 
     def end(fault: Fault, until_ms: int) -> None:
-        for other in [each for each in lasting if each is not fault and _is_grave(fault)]:
+        for other in [each for each in active() if each is not fault and _is_grave(fault)]:
             end(other, until_ms - 1)
-        at_ms, arguments = lasting.pop(fault)
+        _, at_ms, arguments = lasting.pop(fault.name)
         at_s, until_s = at_ms / 1000, max(at_ms + 1, until_ms) / 1000
         planned.append(
             PlannedFault(at_s=at_s, fault=fault.name, arguments=arguments, until_s=until_s)
@@ -50,18 +53,19 @@ def draw_storm(
     now = 0
     while (now := now + _wait_ms(interval_ms, rng)) < limit_ms:
         fault = rng.choice(kinds)
-        if fault in lasting:
+        if fault.name in lasting:
             end(fault, now)
             continue
-        while rivals := [each for each in lasting if _exclude(each, fault)]:
+        while rivals := [each for each in active() if _exclude(each, fault)]:
             end(rivals[0], now)
         strength = rng.choice(STRENGTHS) if system.env.simulated else 100
         chance = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
-        lasting[fault] = now, fault.draw(chance, system)
+        arguments = fault.draw(chance, system)
+        lasting[fault.name] = fault, now, arguments
         if isinstance(fault, Lasting):
-            now += fault.injection_ms(lasting[fault][1], system.target)
+            now += fault.injection_ms(arguments, system.target)
     while lasting:
-        end(max(lasting, key=_is_grave), limit_ms)
+        end(max(active(), key=_is_grave), limit_ms)
     with_room = {each.fault for each in planned}
     return Plan(
         faults=tuple(sorted(planned, key=lambda each: each.at_s)),
