@@ -111,7 +111,7 @@ def _hunt(found: Found, folder: Path, who: Workers) -> Found:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with LiveLine() as line:
-            return Hunt(found, folder, draws.next, _Told(line)).go(who)
+            return Hunt(found, folder, draws, _Told(line)).go(who)
     except OSError as e:
         raise UsageError(f"can't write to {folder}: {e.strerror}; give another --results") from e
     except KeyboardInterrupt as e:

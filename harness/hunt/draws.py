@@ -8,9 +8,8 @@ First each workload meets the strongest faults that the target names, and then i
 the workloads that suit them. Later draws prefer what was drawn seldom, and mostly add a fault that
 widens the windows in which others do harm.
 
-No draw depends on the outcome of an earlier run, so a seed gives the same runs on any number of
-workers. That has a price: after the first runs, to repeat with other workloads what has reached
-rare points (`harness.points`) finds the bugs of moving slots sooner than these draws do.
+In a simulation half of these vary an earlier run that has reached rare points, see
+`harness.hunt.guidance`. On real servers the seed alone decides: their code marks no points.
 """
 
 from __future__ import annotations
@@ -24,6 +23,7 @@ from msgspec.structs import replace
 
 from harness.errors import UsageError
 from harness.hunt import lengths
+from harness.hunt.guidance import Guide
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
@@ -75,6 +75,8 @@ WIDENED_PERCENT = 60  # how often there is that one
 ALL_PERCENT = 6  # how often the seed draws faults and world
 TRIAL_PERCENT = 60  # how often the faults are those of one of the target's trials
 SETTING_PERCENT = 7  # how often a setting is not the usual one
+GUIDED_PERCENT = 50  # how often an earlier run is varied
+DIFFERS_PERCENT = 50  # how often it then has another setting or one more fault
 TRIES = 300  # to draw what the planner takes
 SUITED_PERCENT = 50  # how often the workload of a trial is one that suits it
 # Who gives other fields than these may change what a trial's bounds rest on.
@@ -86,8 +88,8 @@ Fields = dict[str, Any]  # of a specification, and `cycles`
 
 
 class Draws:
-    """Draws specifications, each with a seed of its own. They depend on the seed of the draws and
-    on what is given, and on nothing else."""
+    """Draws specifications, each with a seed of its own. They depend on the seed of the draws, on
+    what is given, and on what earlier runs have reached."""
 
     def __init__(self, target: str, seed: int, given: Mapping[str, Any] = {}) -> None:
         """`given`: fields that all specifications have; of `options`, those that it names. Raises
@@ -112,6 +114,18 @@ class Draws:
         self._trials = self._fitting_trials()
         self._strongest = self._greetings()
         self._drawn: Counter[str] = Counter()  # how often each choice was made
+        self._number = 0  # of the next specification
+        is_guided = self._given["environment"] == "simulated"
+        self._guide = Guide(self._workloads) if is_guided else None
+
+    def ended(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
+        """Note the points that a run has reached. `number`: of its draw, from 0."""
+        if self._guide is not None:
+            self._guide.ended(number, spec, reached)
+
+    def is_ready(self) -> bool:
+        """Return whether the runs have ended that the next one depends on."""
+        return self._guide is None or bool(self._strongest) or self._guide.catch_up(self._number)
 
     def next(self) -> Spec:
         """Return what to run next. Raises `UsageError` if nothing fits what is given."""
@@ -125,6 +139,7 @@ class Draws:
                 refused = e
             else:
                 self._seed += 1
+                self._number += 1
                 return spec
         raise refused
 
@@ -200,7 +215,20 @@ class Draws:
     def _fields(self) -> Fields:
         if self._strongest:
             return self._strongest.pop(0)
-        return self._fresh()
+        if self._guide is None or not self._happens(GUIDED_PERCENT):
+            return self._fresh()
+        earlier = self._guide.suggestion(self._number, self._rng)
+        return self._fresh() if earlier is None else self._varied(earlier)
+
+    def _varied(self, fields: Fields) -> Fields:
+        """Return the fields of an earlier run, maybe with one change."""
+        if not self._happens(DIFFERS_PERCENT):
+            return fields
+        if fields["nemesis"] in (ALL, NONE) or fields["beyond_tolerance"] or self._happens(50):
+            self._set(fields, self._rng.choice([*self._settings, *self._hunting.domains]))
+        else:
+            fields["nemesis"] = ",".join(self._with_one_more(fields["nemesis"].split(","), fields))
+        return fields
 
     def _fresh(self) -> Fields:
         fields: Fields = {"workload": self._pick("workload", self._workloads)}

@@ -4,14 +4,14 @@ A hunt is in its folder: `hunt.json` has what was asked and what was found, `run
 each run that has ended, and each group has a folder, see `harness.hunt.groups`. What has ended is
 written at once, and in an order that lets a hunt that was killed go on.
 
-The seed alone decides what run n is, so runs may end in any order, and a hunt that goes on draws
-them again and skips those that have ended.
+What run n is does not depend on the order in which runs end: it is drawn only when those that it
+learns from have ended. A hunt that goes on draws all runs again, and skips those that have ended.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Sequence
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, wait
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -86,6 +86,16 @@ class Ended(msgspec.Struct, frozen=True):
     outcome: Outcome
 
 
+class DrawsRuns(Protocol):
+    """Draws what to run next, as `harness.hunt.draws.Draws` does."""
+
+    def is_ready(self) -> bool: ...
+
+    def next(self) -> Spec: ...
+
+    def ended(self, number: int, spec: Spec, reached: Sequence[str]) -> None: ...
+
+
 class Listener(Protocol):
     """Hears of a hunt: how it goes on, and of each group, again when it was shrunk. `shrinking`:
     how many groups are."""
@@ -96,14 +106,13 @@ class Listener(Protocol):
 
 
 class Hunt:
-    """A hunt in its folder, which goes on if it has begun. `found`: what it has come to. `draw`:
-    returns the next run, from the first one on."""
+    """A hunt in its folder, which goes on if it has begun. `found`: what it has come to. `draws`:
+    has drawn nothing yet."""
 
-    def __init__(
-        self, found: Found, folder: Path, draw: Callable[[], Spec], listener: Listener
-    ) -> None:
+    def __init__(self, found: Found, folder: Path, draws: DrawsRuns, listener: Listener) -> None:
         asked = found.asked
         self._folder = folder
+        self._draws, self._drawn = draws, 0
         self._listener = listener
         self._groups = Groups(folder)
         self._running: dict[Future[Any], tuple[int, Spec] | Group] = {}
@@ -115,7 +124,6 @@ class Hunt:
         for group in self._groups:
             group.shrunk = group.shrunk or tried.get((group.claim, group.kind))
         self._done = {ended.number for ended in before}
-        self._draw, self._drawn = draw, 0
         self._earlier_s, self._began = self._found.spent_s, time.monotonic()
 
     def go(self, workers: Workers) -> Found:
@@ -139,8 +147,8 @@ class Hunt:
     def _begin(self, workers: Workers) -> bool:
         """Begin as many runs as there are workers; return whether anything runs."""
         count = workers.count()
-        while len(self._running) < count and self._wants_more():
-            number, spec = self._drawn, self._draw()
+        while len(self._running) < count and self._wants_more() and self._draws.is_ready():
+            number, spec = self._drawn, self._draws.next()
             self._drawn += 1
             if number not in self._done:
                 self._running[workers.executor.submit(alone, away.run, spec)] = number, spec
@@ -203,6 +211,7 @@ class Hunt:
     def _count(self, ended: Ended, files: bytes = b"") -> Group | None:
         """Count a run; return its group if that is new."""
         outcome, found = ended.outcome, self._found
+        self._draws.ended(ended.number, outcome.spec, outcome.reached)
         found.verdicts[WORDS[outcome.verdict]] += 1
         found.error = outcome.error or found.error
         found.spent_s = ended.spent_s

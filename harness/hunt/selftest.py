@@ -114,6 +114,7 @@ def _one_more(task: Task, done: Hunt, draws: Draws) -> Hunt:
         if not done.runs:  # it would be the same every time
             raise
         outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+    draws.ended(done.runs, spec, outcome.reached)
     claims = list(dict.fromkeys(claim for claim, kind in outcome.violations))
     accused = bool(claims) and task.bug != NO_BUG and not _is_by_the_bug(outcome)
     if claims:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import random
 import time
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.errors import UsageError
+from harness.hunt.draws import Draws
 from harness.hunt.engine import FILE, RUNS, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers
 from harness.hunt.one import Outcome
@@ -48,6 +48,22 @@ class Scripted(ThreadPoolExecutor):
         return super().submit(run)
 
 
+class Counting:
+    """Draws nothing but seeds."""
+
+    seed = 0
+
+    def is_ready(self) -> bool:
+        return True
+
+    def next(self) -> Spec:
+        self.seed += 1000
+        return Spec(seed=self.seed)
+
+    def ended(self, number, spec, reached) -> None:
+        pass
+
+
 def outcome(spec: Spec) -> Outcome:
     """A third of the runs violate something."""
     wrong = spec.seed // 1000 % 3 == 0
@@ -62,8 +78,7 @@ def hunt(
         found = Found(asked=Asked(spec=Spec(), fixed=[], simulated=True, **asked))
     folder.mkdir(exist_ok=True)
     with Scripted(count, answer, seed) as executor:
-        specs = (Spec(seed=1000 * number) for number in itertools.count(1))
-        return Hunt(found, folder, specs.__next__, Heard()).go(Workers(executor, lambda: count))
+        return Hunt(found, folder, Counting(), Heard()).go(Workers(executor, lambda: count))
 
 
 def runs(folder: Path) -> dict[int, int]:
@@ -83,6 +98,28 @@ def test_a_hunt_is_the_same_however_many_run_and_whoever_ends_first(tmp_path: Pa
         ("linearizable: a write is lost", 10)
     ]
     assert many.exit_code == 1
+
+
+def guided(folder: Path, count: int, runs: int, reaches: bool = True) -> dict[int, object]:
+    """Hunt with the real draws, where each fault is a point; return the runs by their numbers."""
+
+    def answer(spec: Spec) -> Outcome:
+        return Outcome(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)
+
+    folder.mkdir(exist_ok=True)
+    found = Found(asked=Asked(spec=Spec(), fixed=[], simulated=True, runs=runs))
+    with Scripted(count, answer, count) as executor:
+        Hunt(found, folder, Draws("redis-model", 3), Heard()).go(Workers(executor, lambda: count))
+    lines = map(json.loads, (folder / RUNS).read_text().splitlines())
+    return {line["number"]: line["outcome"]["spec"] for line in lines}
+
+
+def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp_path) -> None:
+    alone = guided(tmp_path / "alone", 1, 160)
+    assert guided(tmp_path / "many", 30, 160) == alone
+    guided(tmp_path / "resumed", 5, 120)
+    assert guided(tmp_path / "resumed", 3, 160) == alone
+    assert guided(tmp_path / "blind", 1, 160, reaches=False) != alone
 
 
 def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:
