@@ -19,3 +19,21 @@ if(HARNESS_STRICT)
   target_compile_options(_core PRIVATE -Wall -Wextra -Werror -Wno-restrict)
 endif()
 install(TARGETS _core LIBRARY DESTINATION harness/native)
+
+# Disks and clocks of real processes: harness/native/preload/machine.h. It names no C library and no
+# version of one, so that glibc and musl load the same file.
+if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
+  enable_language(C)
+  add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
+    harness/native/preload/files.c harness/native/preload/names.c harness/native/preload/journal.c)
+  target_compile_options(harness-preload PRIVATE -std=gnu11 -fvisibility=hidden -fno-stack-protector
+    -U_FORTIFY_SOURCE -fno-builtin)
+  target_link_options(harness-preload PRIVATE -nostdlib)
+  if(CMAKE_SYSTEM_PROCESSOR STREQUAL "aarch64")
+    target_compile_options(harness-preload PRIVATE -mno-outline-atomics)
+  endif()
+  if(HARNESS_STRICT)
+    target_compile_options(harness-preload PRIVATE -Wall -Wextra -Werror)
+  endif()
+  install(TARGETS harness-preload LIBRARY DESTINATION harness/native)
+endif()

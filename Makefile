@@ -21,12 +21,12 @@ check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(BIN)/clang-format --dry-run -Werror harness/native/*.?pp tests/native/*.cpp
+	$(BIN)/clang-format --dry-run -Werror harness/native/*.?pp harness/native/preload/* tests/native/*.cpp
 	node_modules/.bin/tsc --project harness/report/viewer
 	node_modules/.bin/biome check --error-on-warnings
 
 # Each question says in one sentence what is missing.
-$(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp)
+$(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp harness/native/preload/*)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 	  echo "$(PYTHON) is not Python 3.11 or newer: install one, or give make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \

@@ -25,9 +25,11 @@ DRIVEN = "counter"  # the usual one through a driver
 SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
+PROCESSES_MAX = 64  # of clients
 # Fields of a specification, and the options of the command line that set them.
 FLAGS = {
     "concurrency": "concurrency",
+    "client_processes": "client-processes",
     "rate": "rate",
     "time_limit_s": "time-limit",
     "interval_s": "interval",
@@ -112,7 +114,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     `max_p99_s`: the longest time that 99 % of each kind of operation may take. `value_size`: bytes
     of each value that is stored, 0 for numbers alone; None for a mixture. `keys`: how many keys are
     written once and read until the end; None for the workload's own number. `env_options`:
-    those that the class of the environment declares."""
+    those that the class of the environment declares. `client_processes`: how many the workers are
+    dealt to; None: they are in that of the harness."""
 
     target: str = "redis"
     workload: str = ""
@@ -159,6 +162,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     driver: str | None = None
     rest_s: float | None = None
     storm: bool = False
+    client_processes: int | None = None
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
@@ -220,6 +224,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "--rate must be 0, or between 0.001 and 1e9 a second",
             ),
             *self._checks_of_times(),
+            (
+                self.client_processes is None
+                or 1 <= self.client_processes <= min(PROCESSES_MAX, self.concurrency),
+                f"--client-processes must be between 1 and --concurrency, at most {PROCESSES_MAX}",
+            ),
             (
                 self.clients != "stubborn" or self.concurrency > 2,
                 "--clients stubborn needs --concurrency 3 or more: some stay, others do not",

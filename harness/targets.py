@@ -27,7 +27,7 @@ from harness.history.events import (
     NodeRole,
     SlotsRepaired,
 )
-from harness.history.record import TargetInfo
+from harness.history.record import Promise, TargetInfo
 from harness.host import Address
 from harness.registry import load
 from harness.topology import Topology
@@ -50,9 +50,12 @@ __all__ = [
     "HasLog",
     "HasRepairs",
     "LogEntry",
+    "MakesPromises",
     "MovesByHand",
+    "MovesReplicas",
     "MovesSlots",
     "NodeRole",
+    "Promise",
     "ReportsDoubts",
     "SlotsRepaired",
     "TakesCommands",
@@ -264,6 +267,15 @@ class ReportsDoubts(Target, Protocol):
 
 
 @runtime_checkable
+class MakesPromises(Target, Protocol):
+    """A target that says what it promises under faults. Of any other all claims are judged."""
+
+    def promise_under(self, fault: str, disturbs: Collection[Disturbance], /) -> Promise | None:
+        """Return that for a kind of fault; None if it says nothing, and is judged as usual."""
+        ...
+
+
+@runtime_checkable
 class Evicts(Target, Protocol):
     """A target whose servers may have been told to drop keys when their memory is full."""
 
@@ -345,7 +357,8 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
 
     def breaks(self, claim: str, faults: Collection[str], options: Mapping[str, str]) -> bool:
         """Return whether the target breaks a claim by design. `faults`: the kinds of a run's
-        plan; `options`: those that it was given."""
+        plan, and `failover` if servers have replaced a primary by themselves; `options`: those that
+        it was given."""
         return any(
             claim not in weak.keeps
             and not weak.faults.isdisjoint(faults)
@@ -493,6 +506,15 @@ class ChangesMembers(MovesSlots, Protocol):
     async def join(self, node: str, shard: str | None) -> str:
         """Start a node that has left: as a replica of a shard, or for None as the primary of a new
         one, which owns no slots yet. Return the shard. Raises `EnvironmentFailed`."""
+        ...
+
+
+@runtime_checkable
+class MovesReplicas(Target, Protocol):
+    """A target whose replicas can go to another shard as they are, with their data."""
+
+    async def move_replica(self, node: str, shard: str) -> None:
+        """Have a replica follow the primary of a shard. Raises `EnvironmentFailed`."""
         ...
 
 

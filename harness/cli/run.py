@@ -179,6 +179,12 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "has left, such as a replica that is behind.  [default: the interval]",
 )
 @click.option(
+    "--client-processes",
+    type=int,
+    help="Deal the clients to so many processes, for rates that one can't make; each has keys of "
+    "its own.  [default: they are in that of the harness]",
+)
+@click.option(
     "--storm",
     is_flag=True,
     help="Have no cycles: each of the named faults begins and ends by itself, from a hundredth of "

@@ -18,7 +18,7 @@ from typing import Literal, Protocol
 import redis.exceptions as rx
 
 from harness.clients.connection import ConnectFailed, RedisConnection
-from harness.clients.guide import Guiding
+from harness.clients.guide import Connects, Guiding
 from harness.clients.outcomes import Form, outcome_of
 from harness.clients.replies import WrongReply
 from harness.clients.switchboard import Switchboard
@@ -92,6 +92,7 @@ class DatabaseClient:
         each. `turns`: those of all clients of the run."""
         self._router = router
         self._guide = router.guide(host) if isinstance(router, Guiding) else None
+        self._through = self._guide if isinstance(self._guide, Connects) else None
         self._host = host
         self._apply = apply
         self._keys_of = keys_of
@@ -184,7 +185,10 @@ class DatabaseClient:
         """Return a connection to a node. Raises `ConnectFailed`."""
         connection = self._connections.get((node, readonly))
         if connection is None or not connection.is_open:
-            connection = self._new_connection(node, readonly)
+            through = None if readonly else self._through
+            connection = (
+                through.connection_to(node) if through else self._new_connection(node, readonly)
+            )
             connection.lender = self._switchboard
             await self._turns.open(node, connection, self._timeout_s)
             self._connections[node, readonly] = connection
@@ -256,3 +260,5 @@ class DatabaseClient:
         for node, _ in list(self._connections):
             await self._drop(node)
         await self._switchboard.close()
+        if self._through is not None:
+            await self._through.close()

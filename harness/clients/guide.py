@@ -8,6 +8,8 @@ from typing import Protocol, runtime_checkable
 
 import redis.exceptions as rx
 
+from harness.clients.connection import RedisConnection
+
 
 class Guide(Protocol):
     """What one client knows of the primaries."""
@@ -25,6 +27,17 @@ class Guide(Protocol):
         """Return the node that a server names in a redirection (`MovedError`, `AskError`); None if
         the client does not know it."""
         ...
+
+
+@runtime_checkable
+class Connects(Guide, Protocol):
+    """A guide that learns of the primary by connecting to it, as through a load balancer."""
+
+    def connection_to(self, node: str, /) -> RedisConnection:
+        """Return the connection to the node that it has named last. Raises `ConnectFailed`."""
+        ...
+
+    async def close(self) -> None: ...
 
 
 @runtime_checkable

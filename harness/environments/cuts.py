@@ -8,8 +8,10 @@ and TCP sends it again after healing.
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from harness.environments import firewall, shaping
 from harness.environments.firewall import Endpoint, Rule
@@ -46,6 +48,7 @@ class _Zone:
     text: str = ""
     unsure: bool = False  # whether the last script failed, so that the kernel may hold anything
     delays: tuple[tuple[Pair, Delay], ...] = ()
+    by_line: bool = False  # whether the delay line has them, and not netem
     had: dict[str, int] = field(default_factory=dict)  # counted by earlier tables, and lost since
 
 
@@ -54,6 +57,9 @@ class CutNetwork:
 
     def __init__(self, proxy: ProxyControl, client_hosts: Sequence[str], table: str) -> None:
         self.why_not_nodes: str | None = None
+        self._has_netem = True
+        self._python = ""  # that runs delay lines
+        self._why_no_line: str | None = None
         self._proxy = proxy
         self._clients = frozenset(client_hosts)
         self._table = table
@@ -62,8 +68,20 @@ class CutNetwork:
         self._grudge: Grudge = {}
         self._lost: dict[Pair, float] = {}
         self._delays: dict[Pair, Delay] = {}
+        self._silent: dict[Pair, list[tuple[int, int]]] = {}  # the ports of connections
         self._numbers: dict[tuple[str, str, str], str] = {}  # counters by kind and pair
         self._lock = asyncio.Lock()
+
+    async def examine(self, shell: Shell, python: str, kernel: str = "this kernel") -> None:
+        """Find out how packets can be delayed where a shell runs, with root's rights."""
+        no_netem = await shaping.why_not(shell, kernel)
+        no_line = await shaping.why_no_line(shell, python)
+        self._python = python
+        self._has_netem = self._has_netem and no_netem is None
+        self._why_no_line = self._why_no_line or no_line
+        if not self._has_netem and self._why_no_line is not None:
+            lacks = no_netem or "a kernel has no netem"
+            self.why_not_nodes = f"{lacks}, and no delay line runs ({self._why_no_line})"
 
     # --- where processes are
 
@@ -105,6 +123,7 @@ class CutNetwork:
         self._grudge = {}
         self._lost.clear()
         self._delays.clear()
+        self._silent.clear()
         await self._proxy.heal()
         await self._update()
 
@@ -122,21 +141,39 @@ class CutNetwork:
                 source, sink, delay_s=delay_s, jitter_s=jitter_s, bytes_per_s=bytes_per_s
             )
             return
-        if self.why_not_nodes is not None or sink not in self._placed:
-            return
-        self._delays.pop((source, sink), None)
-        if delay_s or bytes_per_s:
-            self._delays[source, sink] = Delay(
-                sink=self._placed[sink].end,
-                delay_ms=delay_s * 1000,
-                jitter_ms=jitter_s * 1000,
-                bytes_per_s=bytes_per_s,
-            )
+        if self.why_not_nodes is None:
+            times = {"delay_ms": delay_s * 1000, "jitter_ms": jitter_s * 1000}
+            await self._delay((source, sink), **times, bytes_per_s=bytes_per_s)
+
+    async def garble(self, source: str, sink: str, share: float) -> None:
+        """Repeat or reorder a share of the packets between two processes; clients have none."""
+        if share and self._why_no_line is not None:
+            raise EnvironmentFailed(f"packets can't be repeated here: {self._why_no_line}")
+        if source not in self._clients:
+            await self._delay((source, sink), garbled=share)
+
+    async def _delay(self, pair: Pair, **changes: Any) -> None:
+        before = self._delays.pop(pair, None)
+        if pair[1] in self._placed:
+            usual = Delay(sink=self._placed[pair[1]].end)
+            after = replace(before or usual, sink=usual.sink, **changes)
+            if after != usual:
+                self._delays[pair] = after
         try:
             await self._update()
         except EnvironmentFailed:  # it must not fail all later updates, too
-            self._delays.pop((source, sink), None)
+            self._delays.pop(pair, None)
             raise
+
+    async def silence(self, pairs: Sequence[Pair], *, silent: bool) -> None:
+        await self._proxy.silence(pairs, silent=silent)
+        for source, sink in pairs:
+            self._silent.pop((source, sink), None)
+            if silent and source in self._placed and sink in self._placed:
+                own, other = self._placed[source], self._placed[sink]
+                listed = await own.shell.run(firewall.CONNECTIONS)
+                self._silent[source, sink] = firewall.connections(listed, own.end, other.end)
+        await self._update()
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         """Lose a share of the segments between two processes. Links of clients lose none: the
@@ -181,11 +218,18 @@ class CutNetwork:
             for name, (packets, size) in firewall.counted(out).items():
                 total[name] = total.get(name, 0) + (packets if name in lost else size)
         if zone.delays:
-            sent = shaping.sent(await zone.shell.run(shaping.sent_script()))
+            sent = await self._sent(zone)
             for i, (pair, _) in enumerate(zone.delays, 1):
                 name = self._counter("delayed", pair)
                 total[name] = total.get(name, 0) + sent.get(i, 0)
         return total
+
+    async def _sent(self, zone: _Zone) -> dict[int, int]:
+        """Return the bytes of each delay, by its number from 1."""
+        if not zone.by_line:
+            return shaping.sent(await zone.shell.run(shaping.sent_script()))
+        said = await zone.shell.run(shaping.line_script(self._table, self._python, None))
+        return dict(enumerate(json.loads(said), 1))
 
     # --- rules
 
@@ -207,6 +251,11 @@ class CutNetwork:
                     counter = self._counter(kind, pair)
                     rules.append(
                         Rule(source=other.end, sink=placed.end, counter=counter, lost=lost)
+                    )
+                for ports in self._silent.get(pair, ()):
+                    counter = self._counter("held_total", pair)
+                    rules.append(
+                        Rule(source=other.end, sink=placed.end, counter=counter, ports=ports)
                     )
                 if source + BUS in self._grudge.get(sink + BUS, frozenset()):
                     counter = self._counter("held_total", of_bus(pair))
@@ -243,9 +292,19 @@ class CutNetwork:
         delays = tuple((pair, d) for pair, d in self._delays.items() if pair[0] in here)
         if delays != zone.delays or (unsure and self.why_not_nodes is None):
             zone.had = await self._kept(zone)
-            await zone.shell.run(shaping.slow_script(self._table, [d for _, d in delays]))
+            await self._slow_down(zone, [delay for _, delay in delays])
             zone.delays = delays
         zone.unsure = False
+
+    async def _slow_down(self, zone: _Zone, delays: Sequence[Delay]) -> None:
+        by_line = bool(delays) and (not self._has_netem or any(each.garbled for each in delays))
+        if zone.by_line and not by_line:
+            await zone.shell.run(shaping.line_script(self._table, self._python, []))
+        zone.by_line = by_line
+        if by_line:
+            await zone.shell.run(shaping.line_script(self._table, self._python, delays))
+        else:
+            await zone.shell.run(shaping.slow_script(self._table, delays))
 
     async def _kept(self, zone: _Zone) -> dict[str, int]:
         """Return `had` with what the present delays have counted, before they are replaced."""

@@ -9,6 +9,7 @@ proxy kills the process groups that it still guards.
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -16,6 +17,7 @@ from functools import partial
 from harness.environments import listeners
 from harness.environments.nodes import node_names
 from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.preload.machines import Preloading
 from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.proxy_control import ProxyControl
@@ -25,7 +27,7 @@ from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
 
-class LocalEnvironment(RealTime):
+class LocalEnvironment(RealTime, Preloading):
     """An environment of processes on this machine, which it can kill, pause and partition."""
 
     name = "local"
@@ -73,6 +75,7 @@ class LocalEnvironment(RealTime):
                 await self._link_all(sink, others)
             else:
                 await self.link(sink, sources=(*self.client_hosts, *others))
+        await self.install_library()
 
     async def _link_all(self, sink: str, others: Sequence[str]) -> None:
         """Open the ports on which clients and all other processes reach one. Other programs use
@@ -119,7 +122,7 @@ class LocalEnvironment(RealTime):
 
     async def start(self, spec: ProcessSpec) -> None:
         async with self.proxy.starting():
-            await self._running.start(spec)
+            await self._running.start(self.preloaded(spec, os.environ.get("LD_PRELOAD", "")))
             self._survivors.pop(spec.name, None)
             await self.proxy.guard(spec.name, self._running.pid(spec.name), guard=True)
         await self.proxy.refuse(spec.name, refuse=False)

@@ -20,10 +20,11 @@ from pathlib import Path
 from typing import Any
 
 from harness.binaries import find_server
-from harness.environments import shaping, tcp
+from harness.environments import delay_line, tcp
 from harness.environments.cuts import Placed
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
+from harness.environments.preload.machines import Preloading
 from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.real import OnRealNetwork
@@ -37,7 +38,7 @@ PORT = 6379
 NETWORKS = 256
 
 
-class NetnsEnvironment(OnRealNetwork):
+class NetnsEnvironment(OnRealNetwork, Preloading):
     """An environment of processes in namespaces, which it can kill, pause and cut off."""
 
     name = "netns"
@@ -82,7 +83,7 @@ class NetnsEnvironment(OnRealNetwork):
         removal = ["sh", "-c", _removal(number)]
         await self.guard.register("namespaces", removal)
         await asyncio.to_thread(self._build)
-        self.network.why_not_nodes = await shaping.why_not(LocalShell())
+        await self.network.examine(LocalShell(), sys.executable)
         settings = tcp.settings()
         for process in self.processes:
             shell = LocalShell("nsenter", f"--net=/run/netns/{self._namespace(process)}")
@@ -91,6 +92,7 @@ class NetnsEnvironment(OnRealNetwork):
             bus, _ = self.bus_address(process)
             await self.network.placed(process, Placed(zone=process, shell=shell, end=end, bus=bus))
             await self.link(process)
+        await self.install_library()
 
     def _build(self) -> None:
         """Make the namespaces, and join each to the switch."""
@@ -142,6 +144,7 @@ class NetnsEnvironment(OnRealNetwork):
 
     async def start(self, spec: ProcessSpec) -> None:
         namespace = self._namespace(spec.name)
+        spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
         await self._running.start(spec, "nsenter", f"--net=/run/netns/{namespace}", "--")
         await self.proxy.guard(spec.name, self._running.pid(spec.name), guard=True)
         await self.proxy.refuse(spec.name, refuse=False)
@@ -150,8 +153,9 @@ class NetnsEnvironment(OnRealNetwork):
         pid = await self._running.kill(process)
         await self.proxy.guard(process, pid, guard=False)
         for left in await asyncio.to_thread(_pids, self._namespace(process)):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(left, 9)
+            with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+                if await asyncio.to_thread(_name_of, left) != delay_line.PROCESS:
+                    os.kill(left, 9)
         await self.proxy.died(process, drop_held=drop_held)
 
     async def pause(self, process: str) -> None:
@@ -262,6 +266,10 @@ def _removal(number: int) -> str:
         "done\n"
         f"ip link del h{number}p1 2>/dev/null || true\n"
     )
+
+
+def _name_of(pid: int) -> str:
+    return Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
 
 
 def _pids(namespace: str) -> list[int]:

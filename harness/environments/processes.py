@@ -17,6 +17,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from harness.environments.preload.orders import OWN
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit
 from harness.errors import EnvironmentFailed
 
@@ -75,6 +76,7 @@ class Processes:
         """Flip a bit of the data of a dead process, see `CanDamage`."""
         found = (self._run_dir / "data" / process).rglob("*")
         files = [p for p in found if p.is_file() and "damaged-" not in p.name]
+        files = [p for p in files if OWN not in p.relative_to(self._run_dir).parts]
         size, path = max(((p.stat().st_size, p) for p in files), default=(0, Path()))
         if not size:
             return None

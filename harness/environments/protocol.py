@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
@@ -310,6 +310,30 @@ class CanSlowDisks(Environment, Protocol):
         ...
 
 
+DiskCall = Literal["sync", "write", "read"]
+
+
+@runtime_checkable
+class CanFailDisks(Environment, Protocol):
+    async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        """Have the next sync of a process fail, or each write that needs room, or each read beyond
+        `part` (0 to 1) of a file; with None no longer. Return how many have failed so far."""
+        ...
+
+
+@runtime_checkable
+class Preloads(Environment, Protocol):
+    """Has disks and clocks for faults only if its processes load a library first."""
+
+    def preload(self) -> None:
+        """Have them do so. Raises `UsageError`. Call it before `open`."""
+        ...
+
+    async def check_preloaded(self) -> None:
+        """Raise `UsageError` if a node that serves does not use the library."""
+        ...
+
+
 @runtime_checkable
 class CanWatchPoints(Environment, Protocol):
     async def next_point(
@@ -394,6 +418,23 @@ class CanPartition(Environment, Protocol):
 class CanLose(CanPartition, Protocol):
     async def lose(self, source: str, sink: str, share: float) -> None:
         """Lose a share (0 to 1) of the segments from one process to another; TCP retransmits."""
+        ...
+
+
+@runtime_checkable
+class CanGarble(CanPartition, Protocol):
+    async def garble(self, source: str, sink: str, share: float) -> None:
+        """Repeat or reorder a share (0 to 1) of the packets from one process to another."""
+        ...
+
+
+@runtime_checkable
+class Silences(Protocol):
+    """A network that can cut single connections."""
+
+    async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
+        """Cut the connections that each source has opened to its sink by now, without a word to
+        either end, and no later ones; or heal that. Their bytes count as held."""
         ...
 
 
@@ -498,11 +539,18 @@ class CanSkewClocks(Environment, Protocol):
         ...
 
 
+class LostPower(NamedTuple):
+    """What disks have lost: bytes of files, and changes of names."""
+
+    bytes: int
+    names: int
+
+
 @runtime_checkable
-class CanCutPower(CanStart, Protocol):
-    async def power_off(self, nodes: Sequence[str]) -> None:
-        """Cut the power of nodes at the same time; writes that were not synced may be lost. `start`
-        powers a node on again."""
+class CanCutPower(Environment, Protocol):
+    async def power_off(self, nodes: Sequence[str]) -> LostPower | None:
+        """Cut the power of nodes at the same time; writes that were not synced may be lost. Return
+        what was, if that is counted. To start a process powers its node on again."""
         ...
 
 

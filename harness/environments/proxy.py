@@ -147,6 +147,12 @@ class Proxy:
         found = (self.links.get(pair) for pair in self._both((source, sink)))
         return sum(self.traffic.reset_all(link.there.number) for link in found if link is not None)
 
+    async def do_silence(self, pairs: list[Pair], silent: bool) -> None:
+        for source, sink in pairs:
+            for pair in self._both((source, sink)):
+                if pair in self.links:
+                    self.traffic.silence(self.links[pair].there.number, silent)
+
     async def do_drop(self, source: str) -> None:
         """Drop the held bytes of a process that was killed."""
         for (a, _), flow in self.flows.items():

@@ -193,6 +193,9 @@ class ProxyControl:
     async def reset(self, source: str, sink: str) -> int:
         return int(await self.ask("reset", source=source, sink=sink))
 
+    async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
+        await self.ask("silence", pairs=pairs, silent=silent)
+
     async def stats(self) -> dict[tuple[str, str], dict[str, int]]:
         return {(a, b): s for a, b, s in await self.ask("stats")}
 

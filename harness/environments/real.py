@@ -36,6 +36,7 @@ class RealTime:
 
     def __init__(self, options: EnvironmentOptions) -> None:
         logs = options.run_dir / "logs"
+        self.seed = options.seed
         self.exits: list[Exit] = []
         self.proxy = ProxyControl(logs / "proxy.log", options.seed)
         self.guard = Guard(logs / "guard.log", password=options.credentials.password)
@@ -150,3 +151,6 @@ class OnRealNetwork(RealTime):
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         await self._network.lose(source, sink, share)
+
+    async def garble(self, source: str, sink: str, share: float) -> None:
+        await self._network.garble(source, sink, share)

@@ -1,4 +1,4 @@
-"""Delays of links between nodes by netem, where the kernel has it, as text.
+"""Delays of links between nodes, as text: by netem where the kernel has it, else by `delay_line`.
 
 A class of a queue of our own (htb) at the network device delays what nftables puts into it, by the
 priority of packets; everything else passes. A device with a queue that somebody configured is left
@@ -7,10 +7,14 @@ alone.
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
+import zlib
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
+from pathlib import Path
 
 from harness.environments.firewall import PRIORITY, Endpoint, family
 from harness.environments.shell import Shell
@@ -32,14 +36,26 @@ async def why_not(shell: Shell, kernel: str = "this kernel") -> str | None:
     return f"{kernel} has no netem ({said[:80]})" if said else None
 
 
+async def why_no_line(shell: Shell, python: str) -> str | None:
+    """Return why `delay_line` can't run where a shell does, with root's rights; None if it can."""
+    probe = (
+        f"{shlex.quote(python)} -c 'import sys; assert sys.version_info >= (3, 7), sys.version' && "
+        "unshare --net sh -c 'ip tuntap add dev t mode tun && ip rule add fwmark 1 table 1'"
+    )
+    said = (await shell.run(f"PATH=$PATH:/usr/sbin:/sbin\n({probe}) 2>&1 || true\n")).strip()
+    return said.rpartition("\n")[2][:80] or None
+
+
 @dataclass(frozen=True, kw_only=True)
 class Delay:
-    """How packets to a process are slowed down, by the host that sends them."""
+    """How packets to a process are slowed down, by the host that sends them. `garbled`: the share
+    that is repeated or overtaken."""
 
     sink: Endpoint
-    delay_ms: float
-    jitter_ms: float
-    bytes_per_s: float
+    delay_ms: float = 0.0
+    jitter_ms: float = 0.0
+    bytes_per_s: float = 0.0
+    garbled: float = 0.0
 
 
 def leaf(delay: Delay) -> str:
@@ -52,11 +68,7 @@ def slow_script(table: str, delays: Sequence[Delay], kind: str | None = None) ->
     """Return the script that slows down exactly these. `kind`: another queue than `leaf`."""
     if not delays:
         return stop_script(table)
-    rules = [
-        f"add table inet {table}",
-        f"add chain inet {table} output {{ type route hook output priority {PRIORITY}; }}",
-        f"flush chain inet {table} output",
-    ]
+    rules = _chain(table)
     sinks = " ".join(dict.fromkeys(a for each in delays for a in each.sink.addresses))
     lines = [
         "set -e",
@@ -72,12 +84,7 @@ def slow_script(table: str, delays: Sequence[Delay], kind: str | None = None) ->
         f"tc qdisc add dev $dev root handle {HANDLE}: htb",
     ]
     for i, each in enumerate(delays, 1):
-        ports = f" tcp dport {{ {', '.join(map(str, each.sink.listens))} }}"
-        rules += [
-            f"add rule inet {table} output {family(address)} daddr {address}"
-            f"{ports if each.sink.listens else ''} meta priority set {HANDLE}:{i:x}"
-            for address in each.sink.addresses
-        ]
+        rules += _rules(table, each.sink, f"meta priority set {HANDLE}:{i:x}")
         lines += [
             f"tc class add dev $dev parent {HANDLE}: classid {HANDLE}:{i:x} htb rate 10gbit "
             "burst 1mb quantum 60000",
@@ -87,10 +94,51 @@ def slow_script(table: str, delays: Sequence[Delay], kind: str | None = None) ->
     return "\n".join([*lines, "done", "nft -f - <<'RULES'", text, "RULES"]) + "\n"
 
 
+def _chain(table: str) -> list[str]:
+    return [
+        f"add table inet {table}",
+        f"add chain inet {table} output {{ type route hook output priority {PRIORITY}; }}",
+        f"flush chain inet {table} output",
+    ]
+
+
+def _rules(table: str, sink: Endpoint, action: str) -> list[str]:
+    ports = f" tcp dport {{ {', '.join(map(str, sink.listens))} }}" if sink.listens else ""
+    return [
+        f"add rule inet {table} output {family(address)} daddr {address}{ports} {action}"
+        for address in sink.addresses
+    ]
+
+
+def _line(table: str) -> tuple[str, int]:
+    """Return the device of a run's delay line, and its mark, which is that of its routes, too."""
+    number = zlib.crc32(table.encode()) & 0xFFFE
+    return f"harness{number:04x}", 0x48000000 | number
+
+
+def line_script(table: str, python: str, delays: Sequence[Delay] | None) -> str:
+    """Return the script that has the delay line slow down exactly these; with None it changes
+    nothing. Its last line of output is the bytes of each until then, as JSON."""
+    device, mark = _line(table)
+    given = json.dumps(None if delays is None else [asdict(each) for each in delays])
+    source = Path(__file__).with_name("delay_line.py").read_text()
+    call = shlex.join([python, "-I", "-S", "-", device, str(mark), given])
+    script = f"set -e\n{call} <<'PYTHON'\n{source}PYTHON\n"
+    if not delays:
+        return script if delays is None else script + stop_script(table)
+    rules = _chain(table)
+    for each in delays:
+        rules += _rules(table, each.sink, f"meta mark 0 meta mark set {mark}")
+    return script + "\n".join(["nft -f - <<'RULES'", *rules, "RULES\n"])
+
+
 def stop_script(table: str) -> str:
-    """Return the script that takes our queues away, and our rules for them."""
+    """Return the script that takes our queues and delay line away, and our rules for them."""
+    device, mark = _line(table)
     return (
         f"nft delete chain inet {table} output 2>/dev/null || true\n"
+        f"ip link del {device} 2>/dev/null || true\n"
+        f"for family in -4 -6; do ip $family rule del fwmark {mark} 2>/dev/null || true; done\n"
         f"for dev in {_DEVICES}; do\n"
         f"  tc qdisc del dev $dev root handle {HANDLE}: htb 2>/dev/null || true\n"
         "done\n"

@@ -13,6 +13,7 @@ from typing import IO, Any
 
 from harness.environments.nodes import node_names
 from harness.environments.protocol import (
+    DiskCall,
     EnvironmentOptions,
     Exit,
     Grudge,
@@ -67,6 +68,10 @@ class SimulatedLinks:
 
     async def reset(self, source: str, sink: str) -> int:
         return self._world.network.reset(source, sink)
+
+    async def silence(self, pairs: Sequence[tuple[str, str]], *, silent: bool) -> None:
+        for source, sink in pairs:
+            self._world.network.silence(source, sink, silent=silent)
 
     async def stats(self) -> dict[tuple[str, str], dict[str, int]]:
         return {(each.source, each.sink): each.stats() for each in self._world.network.links()}
@@ -160,6 +165,17 @@ class SimulatedEnvironment:
         disk = self.world.disk(process)
         disk.fsync_ns = (fsync_ms * MS, 2 * fsync_ms * MS) if fsync_ms else FSYNC_NS
         return disk.fsyncs
+
+    async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        disk = self.world.disk(process)
+        self.world.note(f"disk {process} fails {call} {part}")
+        if call == "sync":
+            disk.failing_fsyncs = int(part is not None)
+        elif call == "write":
+            disk.capacity = None if part is None else 0
+        else:
+            disk.readable = part
+        return disk.failed[call]
 
     async def open(self) -> None:
         (self._run_dir / "logs").mkdir(parents=True, exist_ok=True)

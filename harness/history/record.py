@@ -73,13 +73,22 @@ class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
     addresses: dict[str, str] = {}
 
 
+class Promise(msgspec.Struct, frozen=True):
+    """What a target promises under a kind of fault. `binds`: False if that is nothing, so that what
+    the fault does is measured, not judged; `says` has the reason then."""
+
+    says: str
+    binds: bool = True
+
+
 class Asked(msgspec.Struct, frozen=True, kw_only=True):
     """What the names in a spec meant when the run began, so that its verdict does not depend on
     what classes say later. `classes`: those of the target, the environment and the workload, as
     `module:Class`. `promises`: what the target promised, see `Target`. `minimum`: how many
     operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
     `memory` (of processes) or `slots`. `claims`: those of the workload.
-    `invariants`: whether processes checked rules about themselves. In runs of earlier releases
+    `invariants`: whether processes checked rules about themselves. `under`: what the target
+    promised under each kind of fault, as far as it says. In runs of earlier releases
     None, or a fault without harms, is what the classes say now."""
 
     classes: dict[str, str] = {}
@@ -88,6 +97,7 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     harms: dict[str, list[str]] = {}
     claims: list[str] = []
     invariants: bool = False
+    under: dict[str, Promise] = {}
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):

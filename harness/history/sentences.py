@@ -218,18 +218,46 @@ class _Slowed(msgspec.Struct):
     node: str
     delay_ms: float
     only: str = ""
+    way: str = "both"
 
     def told(self) -> Told:
         only = f"only {self.only}" if self.only else ""
-        return Told(f"the links of {self.node} were slower by {lasting(self.delay_ms)}", only)
+        return Told(f"{_links(self.node, self.way)} were slower by {lasting(self.delay_ms)}", only)
 
 
 class _Lossy(msgspec.Struct):
     node: str
     percent: float
+    way: str = "both"
 
     def told(self) -> Told:
-        return Told(f"the links of {self.node} lost {self.percent:g} % of their segments")
+        return Told(f"{_links(self.node, self.way)} lost {self.percent:g} % of their segments")
+
+
+class _Garbled(_Lossy):
+    def told(self) -> Told:
+        links = _links(self.node, self.way)
+        return Told(f"{links} repeated or reordered {self.percent:g} % of their packets")
+
+
+class _Throttled(msgspec.Struct):
+    node: str
+    kb_per_s: float
+    way: str = "both"
+
+    def told(self) -> Told:
+        return Told(f"{_links(self.node, self.way)} carried {self.kb_per_s:g} kB a second")
+
+
+class _Silent(msgspec.Struct):
+    node: str
+
+    def told(self) -> Told:
+        return Told(f"the connections of {self.node} fell silent")
+
+
+def _links(node: str, way: str) -> str:
+    return f"the links { {'in': 'to', 'out': 'from'}.get(way, 'of') } {node}"
 
 
 class _Reset(msgspec.Struct):
@@ -266,6 +294,52 @@ class _SlowDisks(msgspec.Struct):
         return Told(f"every sync of a disk took {lasting(self.fsync_ms)}")
 
 
+class _Stalled(msgspec.Struct):
+    node: str
+    sync_ms: float
+
+    def told(self) -> Told:
+        return Told(f"the disk of {self.node} took {lasting(self.sync_ms)} for a sync")
+
+
+class _Failed(msgspec.Struct):
+    node: str
+    fails: str
+
+    def told(self) -> Told:
+        what = {"sync": "failed a sync", "write": "was full"}.get(self.fails, "could not be read")
+        return Told(f"the disk of {self.node} {what}")
+
+
+class _Frozen(msgspec.Struct):
+    node: str
+    clock_ms: float
+
+    def told(self) -> Told:
+        return Told(f"{self.node} stood still with its clocks for {lasting(-self.clock_ms)}")
+
+
+class _Rewrote(msgspec.Struct):
+    node: str
+
+    def told(self) -> Told:
+        return Told(f"{self.node} rewrote its append-only file")
+
+
+class _Resynced(_Rewrote):
+    def told(self) -> Told:
+        return Told(f"the replicas of {self.node} synchronized anew")
+
+
+class _ReplicaMoved(msgspec.Struct):
+    node: str
+    left: str
+    other: str = msgspec.field(name="for")
+
+    def told(self) -> Told:
+        return Told(f"{self.node} moved from {self.left} to {self.other}")
+
+
 class _Ambush(msgspec.Struct):
     way: str
     node: str | None = None
@@ -274,8 +348,7 @@ class _Ambush(msgspec.Struct):
     def told(self) -> Told:
         if self.node is None:
             return Told("an ambush waited")
-        links = {"in": "to", "out": "from"}.get(self.way, "of")
-        return Told(f"the links {links} {self.node} were cut", f"just as {self.point}")
+        return Told(f"{_links(self.node, self.way)} were cut", f"just as {self.point}")
 
 
 class _Wiped(msgspec.Struct):
@@ -394,7 +467,10 @@ _DID: Final[Mapping[str, type[Did]]] = {
     "damage": _Damaged, "damage-snapshot": _DamagedSnapshot, "upgrade": _Upgraded,
     "client-pause": _HeldBack, "debug-sleep": _Slept, "config-set": _Set, "move-slots": _Moved,
     "move-and-kill": _MovedAndKilled, "membership": _Left, "ambush": _Ambush,
-    "wipe-behind": _WipedBehind,
+    "wipe-behind": _WipedBehind, "garble": _Garbled, "throttle": _Throttled, "half-open": _Silent,
+    "stalled-disk": _Stalled, "failing-sync": _Failed, "full-disk": _Failed,
+    "unreadable-disk": _Failed, "clock-freeze": _Frozen, "rewrite": _Rewrote, "resync": _Resynced,
+    "move-replica": _ReplicaMoved,
 }  # fmt: skip
 
 
@@ -422,6 +498,11 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "outlived": lambda why: f"but {why}",
     "away_ms": lambda ms: f"it was away for {lasting(ms)}",
     "syncs": lambda count: f"{counted(count, 'sync')} took so long",
+    "lost_bytes": lambda count: f"{size(count) if count else 'no byte'} lost that was not synced",
+    "lost_names": lambda count: f"{counted(count, 'change')} of names lost" if count else "",
+    "failed_calls": lambda count: f"{counted(count, 'call')} failed",
+    "gave_up": lambda did: "the process ended" if did else "",
+    "full_syncs": lambda count: f"{counted(count, 'full synchronization')} began",
     "readmitted_ms": lambda ms: f"it voted again after {lasting(ms)}",
     "noticed": lambda was: f"the damage was {'noticed' if was else 'not noticed'}",
     "connections": lambda count: f"{counted(count, 'connection')} reset",

@@ -59,10 +59,12 @@ def told(judged: Judged) -> Outcome:
     """Return what the verdict on a run tells."""
     results, record = judged.results, judged.record
     hunting = hunting_of(record.spec.target)
+    elected = results.tested is not None and results.tested.failovers
+    faults = [*record.faults, *(["failover"] if elected else [])]
     found = [
         each
         for each in (violations(results, judged.recorded) if results.valid is False else ())
-        if not hunting.breaks(each.claim, record.faults, record.spec.options)
+        if not hunting.breaks(each.claim, faults, record.spec.options)
     ]
     worst = results.claims[found[0].claim].headline if found else None
     return Outcome(

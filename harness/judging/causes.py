@@ -17,13 +17,15 @@ from harness.history.sentences import did
 
 ENDS: Final = frozenset(
     {"kill", "restart", "power", "power-all", "cut-and-kill", "split-and-kill", "pause-and-kill",
-     "move-and-kill", "wipe", "wipe-behind", "damage", "upgrade"}
+     "move-and-kill", "wipe", "wipe-behind", "damage", "upgrade", "unreadable-disk"}
 )  # fmt: skip
 RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LASTING: Final = frozenset(
-    {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush"}
-)
-CLOCKS: Final = frozenset({"clock-jump", "clock-drift"})
+    {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush",
+     "throttle", "garble", "half-open", "stalled-disk", "full-disk", "failing-sync", "clock-freeze",
+     "move-replica"}
+)  # fmt: skip
+CLOCKS: Final = frozenset({"clock-jump", "clock-drift", "clock-freeze"})
 
 
 Stood = tuple[Event[FaultBegan], Event[FaultEnded] | None]  # a fault, and its end, if there is one

@@ -7,7 +7,7 @@ the workload is an object, as its claims are code.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from harness.checkers.claims.acknowledged import AcknowledgedOnly, Measurement, TellsDependencies
 from harness.checkers.claims.availability import Availability, hardly_served
@@ -19,6 +19,7 @@ from harness.checkers.claims.exit_code import ExitCode
 from harness.checkers.claims.invariants import Invariants
 from harness.checkers.claims.others import OtherPrograms, explained
 from harness.checkers.claims.performance import Performance, unsent
+from harness.checkers.claims.promises import within_promises
 from harness.checkers.claims.recovery import Recovers
 from harness.checkers.claims.replies import AnsweredByReplica, RepliesOfTheRightKind
 from harness.checkers.claims.rivals import OnePrimary
@@ -26,7 +27,7 @@ from harness.checkers.claims.routes import TrueRoutes
 from harness.checkers.claims.slots import OneOwner
 from harness.checkers.claims.wait import KeptByReplicas
 from harness.checkers.scope import hardly_tested, scope_of, untested
-from harness.checkers.verdict import UNKNOWN, Checker, worst
+from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import OthersSeen
 from harness.history.events import (
@@ -38,7 +39,7 @@ from harness.history.events import (
     Settled,
     SlotsSeen,
 )
-from harness.history.record import Asked, Results, RunRecord, Scope
+from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
@@ -57,6 +58,8 @@ def judge(
     checked = {name: checker.check(recorded) for name, checker in checkers.items()}
     about_data = {*own, "waited", "copies"}
     claims = explained(excused(checked, about_data, recorded), about_data, recorded)
+    under = (record.asked or Asked()).under
+    claims = within_promises(claims, under, recorded)
     valid = worst(v.valid for v in claims.values() if v.judged)
     if (
         valid == claims["coverage"].valid == UNKNOWN
@@ -75,12 +78,22 @@ def judge(
     away = hardly_served(checked["availability"], faults=bool(record.faults))
     told += [] if away is None else [away]
     told += workload.notes() if isinstance(workload, Noting) else []
+    told += _promised(under, valid)
     notes = [*warnings, *told, *_notes(recorded, record, hits)]
     results = Results(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=hits,
         by_settings=by_settings, tested=found,
     )  # fmt: skip
     return with_headlines(results, recorded)
+
+
+def _promised(under: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
+    """Yield what the target promises under the faults of a run that is not valid."""
+    for kind, promise in under.items():
+        if promise.binds and valid is False:
+            yield f"promised under {kind}: {promise.says}"
+        elif not promise.binds and valid is not True:
+            yield f"nothing is promised under {kind}: {promise.says}"
 
 
 def _checkers(

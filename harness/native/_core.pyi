@@ -265,6 +265,8 @@ class Traffic:
     def reset(self, connection: int) -> None: ...
     def reset_all(self, there: int) -> int:
         """Reset all connections whose clients send by a flow; return their number."""
+    def silence(self, there: int, silent: bool) -> None:
+        """Cut the present connections whose clients send by a flow, and no later ones."""
     def cut(self, flows: list[int]) -> None:
         """Cut exactly these flows."""
     def shape(self, flow: int, delay_s: float, jitter_s: float, bytes_per_s: float) -> None: ...

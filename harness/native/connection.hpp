@@ -60,7 +60,8 @@ class Pipe {
   static constexpr size_t HELD_BYTES_MAX = 16 << 20;
 
   End &source, &sink;
-  bool ended = false;  // the source closed or was reset
+  bool ended = false;   // the source closed or was reset
+  bool silent = false;  // it alone is cut, not its flow
 
   Pipe(Flow& flow, End& from, End& to, Surroundings& around)
       : source(from), sink(to), flow_(flow), around_(around) {
@@ -85,10 +86,10 @@ class Pipe {
       flow_.dropped += static_cast<int64_t>(data.size());
       return;
     }
-    if (queue_.empty() && sink.state == End::OPEN && flow_.clear()) {
+    if (queue_.empty() && sink.state == End::OPEN && flow_.clear() && !silent) {
       data.remove_prefix(write(data));
       if (data.empty() || sink.state != End::OPEN) return;
-    } else if (flow_.cut) {
+    } else if (flow_.cut || silent) {
       flow_.held_total += static_cast<int64_t>(data.size());
     } else if (!flow_.clear()) {
       flow_.delayed += static_cast<int64_t>(data.size());
@@ -115,7 +116,7 @@ class Pipe {
   // Deliver what is queued and due.
   void pump() {
     stop_timer();
-    while (!queue_.empty() && sink.state == End::OPEN && !flow_.cut && !choked_) {
+    while (!queue_.empty() && sink.state == End::OPEN && !flow_.cut && !silent && !choked_) {
       Item& item = queue_.front();
       if (!flow_.clear() && item.due > monotonic_ns() + SOON_NS) {
         timer_ = item.due;
@@ -231,6 +232,11 @@ class Connection {
     there_.pump();
     back_.pump();
     watch();
+  }
+
+  void silence(bool silent) {
+    there_.silent = back_.silent = silent;
+    pump();
   }
 
   void drop(Flow& flow) {

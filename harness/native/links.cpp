@@ -34,6 +34,7 @@ void bind_links(nb::module_& m) {
       .def("connect", waiting(&Traffic::connect), nb::arg("connection"), nb::arg("fd"))
       .def("reset", waiting(&Traffic::reset), nb::arg("connection"))
       .def("reset_all", waiting(&Traffic::reset_all), nb::arg("there"))
+      .def("silence", waiting(&Traffic::silence), nb::arg("there"), nb::arg("silent"))
       .def("cut", waiting(&Traffic::cut), nb::arg("flows"))
       .def("shape", waiting(&Traffic::shape), nb::arg("flow"), nb::arg("delay_s"),
            nb::arg("jitter_s"), nb::arg("bytes_per_s"))

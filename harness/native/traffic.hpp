@@ -115,6 +115,14 @@ class Traffic {
     });
   }
 
+  // Cut the present connections whose clients send by a flow, and no later ones; or heal that.
+  void silence(size_t there, bool silent) {
+    ask([&] {
+      for (auto& [number, each] : connections_)
+        if (&each->there() == flows_.at(there).get()) each->silence(silent);
+    });
+  }
+
   // Cut exactly these flows.
   void cut(const std::vector<size_t>& cut) {
     ask([&] {

@@ -33,7 +33,9 @@ class ClockDrift:
     """The clocks of a node run too fast or too slow, and so do its timers and leases."""
 
     name = "clock-drift"
-    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"wall-clock", "clock-rate"}))
+    traits = Traits(
+        layer=Layer.LINKS, disturbs=frozenset({"wall-clock", "clock-rate"}), preloads=True
+    )
     takes = Drift
 
     def available(self, target: Target, env: Environment) -> str | None:

@@ -25,7 +25,7 @@ class ClockJump:
     """The wall clock of a node jumps forward or back, by between 30 ms and a minute."""
 
     name = "clock-jump"
-    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"wall-clock"}))
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"wall-clock"}), preloads=True)
     takes = Jump
 
     def available(self, target: Target, env: Environment) -> str | None:

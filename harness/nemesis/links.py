@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Literal, TypedDict, get_args
 
+from harness.nemesis import victims
 from harness.nemesis.system import System
 
+Way = Literal["both", "in", "out"]
+WAYS: tuple[Way, ...] = get_args(Way)
 
-def of(system: System[Any, Any], process: str) -> list[tuple[str, str]]:
-    """Return the directed pairs (from, to) of a process and each other one, both ways."""
+
+class _Optional(TypedDict, total=False):
+    way: Way
+
+
+class OfLinks(victims.Victim, _Optional):
+    """The arguments of a fault on the links of a process. `way`: to it, from it, or both."""
+
+
+def of(system: System[Any, Any], process: str, way: Way = "both") -> list[tuple[str, str]]:
+    """Return the directed pairs (from, to) of a process and each other one."""
     everyone = (*system.env.processes, *system.env.client_hosts)
     others = [n for n in everyone if n != process]
-    return [pair for other in others for pair in ((process, other), (other, process))]
+    pairs = [pair for other in others for pair in ((process, other), (other, process))]
+    return [pair for pair in pairs if way == "both" or pair[way == "in"] == process]
 
 
 async def count(system: System[Any, Any], process: str, what: str) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
 
@@ -23,7 +23,7 @@ from harness.targets import Target
 LOSS_PERCENT = 20
 
 
-class Loss(victims.Victim):
+class Loss(links.OfLinks):
     percent: Annotated[int, Meta(ge=1, le=90)]
 
 
@@ -45,8 +45,10 @@ class LossyLinks:
         node = victims.resolve(arguments["victim"], system)
         before = await links.count(system, node, "lost")
         lossy = Lossy(system, node, arguments["percent"], before)
+        if "way" in arguments:
+            lossy.did["way"] = arguments["way"]
         async with rolled_back_on_failure(lossy):
-            await lose(system, node, arguments["percent"] / 100)
+            await lose(system, node, arguments["percent"] / 100, arguments.get("way", "both"))
         return lossy
 
 
@@ -54,18 +56,20 @@ class Lossy:
     def __init__(
         self, system: System[CanLose, Target], node: str, percent: int, before: int
     ) -> None:
-        self.did = {"node": node, "percent": percent}
+        self.did: dict[str, Any] = {"node": node, "percent": percent}
         self._system = system
         self._node = node
         self._before = before
 
     async def heal(self) -> Effect:
         lost = await links.count(self._system, self._node, "lost") - self._before
-        await lose(self._system, self._node, 0.0)
+        await lose(self._system, self._node, 0.0, self.did.get("way", "both"))
         return Effect(lost > 0, {"node": self._node, "lost_segments": lost})
 
 
-async def lose(system: System[CanLose, Target], node: str, share: float) -> None:
+async def lose(
+    system: System[CanLose, Target], node: str, share: float, way: links.Way = "both"
+) -> None:
     """Make all links of a process lose this share of their segments."""
-    for source, sink in links.of(system, node):
+    for source, sink in links.of(system, node, way):
         await system.env.lose(source, sink, share)

@@ -207,7 +207,7 @@ class ClientPause:
         node = victims.resolve(arguments["victim"], system)
         paused = ClientsPaused(system, node)
         async with rolled_back_on_failure(paused):
-            await _asked(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+            await asked(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
         return paused
 
 
@@ -254,7 +254,7 @@ class DebugSleep:
     ) -> Done:
         node, ms = victims.resolve(arguments["victim"], system), arguments["ms"]
         began = system.env.now()
-        await _asked(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
+        await asked(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
         took_ms = round((system.env.now() - began) / 1e6)
         return Done({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
 
@@ -290,7 +290,7 @@ class ConfigSet:
         self, system: System[Environment, TakesCommands], arguments: Arguments
     ) -> Configured:
         node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
-        found = await _asked(system, node, "CONFIG", "GET", setting)
+        found = await asked(system, node, "CONFIG", "GET", setting)
         if len(found) != 2:
             raise Skipped(f"the server has no setting {setting}")
         configured = Configured(system, node, setting, str(found[1]))
@@ -299,7 +299,7 @@ class ConfigSet:
         system.borrowed.add(configured.key)
         async with rolled_back_on_failure(configured):
             await configured.guard()
-            await _asked(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
+            await asked(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
         return configured
 
 
@@ -341,7 +341,7 @@ class Configured:
         return Effect(str(now) != self._before, {"node": self._node, "was": str(now)})
 
 
-async def _asked(
+async def asked(
     system: System[Environment, TakesCommands], node: str, *command: Any, **options: Any
 ) -> Any:
     """Return a server's reply. Raises `Skipped` if it refuses, and `EnvironmentFailed` if it does

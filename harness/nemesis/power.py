@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.environments.protocol import CanCutPower, Environment
+from harness.environments.protocol import CanCutPower, Environment, LostPower
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -26,7 +26,10 @@ class PowerLoss:
 
     name = "power"
     traits = Traits(
-        layer=Layer.PROCESSES, disturbs=frozenset({"processes", "disks"}), ends_processes=True
+        layer=Layer.PROCESSES,
+        disturbs=frozenset({"processes", "disks"}),
+        ends_processes=True,
+        preloads=True,
     )
     takes = victims.Victim
 
@@ -55,6 +58,7 @@ class PowerLossOfAll:
         disturbs=frozenset({"processes", "disks"}),
         stops_everything=True,
         ends_processes=True,
+        preloads=True,
     )
     takes = dict
 
@@ -77,7 +81,7 @@ async def switch_off(system: System[CanCutPower, Target], hosts: list[str]) -> O
     off = Off(system, nodes, mine, was_primary=any(p in nodes for p in primaries))
     async with rolled_back_on_failure(off):
         system.down.update(nodes)
-        await system.env.power_off(hosts)
+        off.lost = await system.env.power_off(hosts)
     return off
 
 
@@ -93,6 +97,7 @@ class Off:
         was_primary: bool,
     ) -> None:
         self.did = {"nodes": nodes, "was_primary": was_primary}
+        self.lost: LostPower | None = None
         self._system = system
         self._mine = mine
 
@@ -113,4 +118,6 @@ class Off:
                 system.down.discard(node)
         if failed is not None:
             raise failed
-        return Effect(effective, {"nodes": nodes})
+        lost = self.lost
+        counted = {} if lost is None else {"lost_bytes": lost.bytes, "lost_names": lost.names}
+        return Effect(effective, {"nodes": nodes, **counted})

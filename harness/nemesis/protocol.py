@@ -40,7 +40,8 @@ class Traits:
     `stops_everything`: no process runs while it lasts. `moves_primary`: it makes another node the
     primary. `ends_processes`: processes lose what they hold in memory. `moves_slots`: while it
     lasts, other shards get keys. `widens`: it makes others meet more of what is under way, so a
-    hunt often adds it to them.
+    hunt often adds it to them. `preloads`: real processes must load a library for it, so there
+    `all` leaves it out.
     """
 
     layer: Layer
@@ -52,6 +53,7 @@ class Traits:
     ends_processes: bool = False
     moves_slots: bool = False
     widens: bool = False
+    preloads: bool = False
 
     @property
     def harms(self) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from harness.environments.protocol import Environment
+from harness.environments.protocol import Environment, Preloads
 from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
 from harness.spec import ALL
@@ -21,6 +21,7 @@ def possible(text: str, faults: Sequence[Fault], target: Target, env: Environmen
     Raises `UsageError` if one that is named alone is not among them, or if none is."""
     if text == ALL:
         found = [f for f in faults if f.traits.in_all and f.available(target, env) is None]
+        found = [f for f in found if not (f.traits.preloads and isinstance(env, Preloads))]
         if not found:
             raise UsageError(f"--nemesis all: the {env.name} environment injects no faults")
         return found

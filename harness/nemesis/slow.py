@@ -31,7 +31,7 @@ CUTS = (CanPartition, "can't cut or slow down links between nodes")
 LINKS = ((CanPartition, CanCutClients), "can't cut or slow down links")
 
 
-class Delay(victims.Victim):
+class Delay(links.OfLinks):
     delay_ms: Annotated[int, Meta(ge=1, le=60_000)]
 
 
@@ -58,10 +58,12 @@ class SlowLinks:
             raise Skipped(f"no client has a link to {node}, and {only}")
         before = await links.count(system, node, "delayed")
         slow = Slow(system, node, arguments["delay_ms"], before)
+        if "way" in arguments:
+            slow.did["way"] = arguments["way"]
         if only is not None:
             slow.did["only"] = f"links of clients: {only}"
         async with rolled_back_on_failure(slow):
-            await shape(system, node, arguments["delay_ms"] / 1000)
+            await shape(system, node, arguments["delay_ms"] / 1000, arguments.get("way", "both"))
         return slow
 
 
@@ -76,7 +78,7 @@ class Slow:
 
     async def heal(self) -> Effect:
         delayed = await links.count(self._system, self._node, "delayed") - self._before
-        await shape(self._system, self._node, 0.0)
+        await shape(self._system, self._node, 0.0, self.did.get("way", "both"))
         return Effect(delayed > 0, {"node": self._node, "delayed_bytes": delayed})
 
 
@@ -88,7 +90,9 @@ def only_clients(system: System[Any, Any]) -> str | None:
     return network.why_not_nodes if isinstance(network, SlowsClientsOnly) else None
 
 
-async def shape(system: System[Environment, Target], node: str, delay_s: float) -> None:
+async def shape(
+    system: System[Environment, Target], node: str, delay_s: float, way: links.Way = "both"
+) -> None:
     """Delay all links of a process, with jitter; 0 ends it."""
-    for source, sink in links.of(system, node):
+    for source, sink in links.of(system, node, way):
         await system.network.shape(source, sink, delay_s=delay_s, jitter_s=delay_s / 4)

@@ -8,10 +8,12 @@ from msgspec import Meta
 
 from harness.environments.protocol import CanSlowDisks, Environment
 from harness.nemesis.availability import lacking
-from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
+from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
 from harness.targets import HasLease, Target
 
+SLOWS = (CanSlowDisks, "can't slow down disks")
+SYNCS = "the time of syncs"  # which one fault at a time borrows
 FSYNC_MS = 60
 SYNCS_A_LEASE = 10  # where leases are long, syncs may be slower
 
@@ -26,11 +28,11 @@ class SlowDisk:
     """The disks of all processes take long to sync."""
 
     name = "slow-disk"
-    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), widens=True)
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), widens=True, preloads=True)
     takes = SlowDiskArguments
 
     def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, environment=(CanSlowDisks, "can't slow down disks"))
+        return lacking(target, env, environment=SLOWS)
 
     def draw(self, chance: DrawContext, system: System[CanSlowDisks, Target]) -> Arguments:
         lease_ms = system.target.lease_ms if isinstance(system.target, HasLease) else 0
@@ -38,7 +40,11 @@ class SlowDisk:
         return {"fsync_ms": chance.rng.randint(min(5, most), most)}
 
     async def inject(self, system: System[CanSlowDisks, Target], arguments: Arguments) -> Slow:
-        return Slow(system, arguments["fsync_ms"], await shape(system, arguments["fsync_ms"]))
+        if SYNCS in system.borrowed:
+            raise Skipped("another fault has slowed down syncs and not healed yet")
+        before = await shape(system, arguments["fsync_ms"])
+        system.borrowed.add(SYNCS)
+        return Slow(system, arguments["fsync_ms"], before)
 
 
 class Slow:
@@ -49,6 +55,7 @@ class Slow:
 
     async def heal(self) -> Effect:
         syncs = await shape(self._system, 0) - self._before
+        self._system.borrowed.discard(SYNCS)
         return Effect(syncs > 0, {"syncs": syncs})
 
 

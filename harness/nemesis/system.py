@@ -20,9 +20,9 @@ class System(Generic[E_co, T_co]):
 
     `beyond_tolerance`: also inject what the target does not tolerate. `grudges`: the active ones,
     by the number that `hold` returned. `down`, `paused`: processes that a fault has killed or
-    paused. `wiped`: wiped processes of the log that have not been readmitted. `borrowed`: what a
-    fault has changed and gives back as it was before: no other fault may change it meanwhile.
-    `keys`: those that clients have used so far.
+    paused. `wiped`: wiped processes of the log that have not been readmitted. `failing`: those
+    whose disks fail. `borrowed`: what a fault has changed and gives back as it was before: no
+    other fault may change it meanwhile. `keys`: those that clients have used so far.
     """
 
     env: E_co
@@ -34,6 +34,7 @@ class System(Generic[E_co, T_co]):
     wiped: set[str] = field(default_factory=set)
     borrowed: set[str] = field(default_factory=set)
     keys: dict[str, None] = field(default_factory=dict)
+    failing: set[str] = field(default_factory=set)
 
     @property
     def helpers(self) -> list[str]:
@@ -77,7 +78,7 @@ class System(Generic[E_co, T_co]):
         `grudge`: all that is cut then; None: the active grudges."""
         if self.beyond_tolerance:
             return True
-        out = self.down | self.paused | self.wiped | set(more)
+        out = self.down | self.paused | self.wiped | self.failing | set(more)
         return self.target.tolerates(out, flows(self.grudge() if grudge is None else grudge))
 
     def grudge(self) -> Grudge:

@@ -19,6 +19,7 @@ from harness.environments.protocol import (
     Environment,
     EnvironmentOptions,
     HasSentinels,
+    Preloads,
     ServesApplications,
 )
 from harness.errors import UsageError
@@ -32,7 +33,7 @@ from harness.running.program import program_of
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.spec import ALL, NONE, Spec
 from harness.targets import Discovers, Target, TargetOptions
-from harness.workloads.base import Workload
+from harness.workloads.base import Divisible, Workload
 
 TRAFFIC = "traffic.bin"  # what other programs say, in the folder of a run
 
@@ -91,13 +92,10 @@ def assemble(
     )
     if spec.clients is not None and isinstance(target, Guiding):
         raise UsageError(f"--clients: those of target {spec.target} ask the servers: leave it out")
-    owned = isinstance(env, CanStart)
-    workload = make_workload(
-        spec, env.nodes, target.describe(), key_prefix(env, folder), promises=target.promises,
-        owned=owned, replicas_of=partial(_replicas_of, target), kind=asked.workload,
-        moving=spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values()),
-    )  # fmt: skip
-    if asked.concern is not None and owned:
+    moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values())
+    workload = _workload(spec, env, target, folder, asked.workload, moving=moving)
+    _check_processes(spec, env, workload)
+    if asked.concern is not None and isinstance(env, CanStart):
         _check_replicas(spec, asked.concern, target)
     system = System(env, target, beyond_tolerance=spec.beyond_tolerance)
     if given is None:
@@ -105,12 +103,45 @@ def assemble(
     else:
         made = complete(given, spec, system, asked.faults, where)
     if plan is not None and plan.operations is not None:
+        if spec.client_processes is not None:
+            raise UsageError(f"{where} has operations: leave out --client-processes")
         check_operations(plan.operations, spec, where)
         made = msgspec.structs.replace(made, operations=plan.operations)
+    if isinstance(env, Preloads) and any(asked.faults[k].traits.preloads for k in made.kinds):
+        env.preload()
     return Parts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=made,
         faults=[asked.faults[kind] for kind in made.kinds], concern=asked.concern,
     )  # fmt: skip
+
+
+def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:
+    """Return another workload of a run, for a share of its clients."""
+    moving = any(fault.traits.moves_slots for fault in parts.faults)
+    return _workload(spec, parts.env, parts.target, folder, type(parts.workload), moving=moving)
+
+
+def _workload(
+    spec: Spec, env: Environment, target: Target, folder: Path, kind: Any, *, moving: bool
+) -> Workload:
+    return make_workload(
+        spec, env.nodes, target.describe(), key_prefix(env, folder), promises=target.promises,
+        owned=isinstance(env, CanStart), replicas_of=partial(_replicas_of, target), kind=kind,
+        moving=moving,
+    )  # fmt: skip
+
+
+def _check_processes(spec: Spec, env: Environment, workload: Workload) -> None:
+    """Raise `UsageError` if clients can't be in processes of their own."""
+    if spec.client_processes is None:
+        return
+    if env.simulated:
+        raise UsageError("--client-processes: a simulation is one process: leave it out")
+    if not isinstance(workload, Divisible):
+        raise UsageError(
+            f"--client-processes: the clients of {spec.workload} share what they know: give "
+            "--workload register, set, counter, bank, lock, list-append or rw-register"
+        )
 
 
 def _given(spec: Spec) -> Sequence[Address]:

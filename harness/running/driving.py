@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from harness.environments.protocol import CanReplay
-from harness.generators import Generator, TimeLimit, rate, seconds
+from harness.generators import Generator, Nothing, TimeLimit, rate, seconds
 from harness.history.events import FinalBegan
 from harness.nemesis.schedule import planned
+from harness.running.client_processes import clients_apart
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.running.record import begin_time
@@ -33,17 +34,21 @@ async def play(run: RunContext) -> None:
 
 async def drive(run: RunContext) -> None:
     """Let clients work while faults happen, until the time limit."""
-    run.begin("drive")
+    apart = run.spec.client_processes
+    run.begin("drive", "" if apart is None else f"clients work in {apart} processes")
     _begin_time(run)
     await run.watch_clocks()
     run.watch_rivals()
     limit = seconds(run.spec.time_limit_s)
-    faults = planned(run.parts.plan.faults, limit)
-    clients = TimeLimit(_operations(run), limit)
+    # Faults are healed in time also while clients still wait for an answer.
+    faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_NS)
     run.undo.push_async_callback(run.primaries.stop_asking)
     run.primaries.begin_asking()
-    # Faults are healed in time also while clients still wait for an answer.
-    run.faults_left = await _interpret(run, clients, faults=TimeLimit(faults, limit + HEAL_NS))
+    if apart is None:
+        run.faults_left = await _interpret(run, TimeLimit(_operations(run), limit), faults=faults)
+        return
+    async with clients_apart(run):
+        run.faults_left = await _interpret(run, Nothing(), faults=faults)
 
 
 def _operations(run: RunContext) -> Generator:

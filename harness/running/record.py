@@ -6,10 +6,17 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from harness.history.record import Asked, Found, RunRecord
+from harness.history.record import Asked, Found, Promise, RunRecord
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
-from harness.targets import HasInvariants, SuggestsOptions, TellsSettings, Volatile, WaitsToFailOver
+from harness.targets import (
+    HasInvariants,
+    MakesPromises,
+    SuggestsOptions,
+    TellsSettings,
+    Volatile,
+    WaitsToFailOver,
+)
 from harness.workloads.base import Scripted
 
 
@@ -60,7 +67,16 @@ def _asked(run: RunContext) -> Asked:
         harms={fault.name: fault.traits.harms for fault in run.faults},
         claims=list(run.workload.claims()),
         invariants=isinstance(run.target, HasInvariants),
+        under=_promises(run),
     )
+
+
+def _promises(run: RunContext) -> dict[str, Promise]:
+    target = run.target
+    if not isinstance(target, MakesPromises):
+        return {}
+    found = {f.name: target.promise_under(f.name, f.traits.disturbs) for f in run.faults}
+    return {name: promise for name, promise in found.items() if promise is not None}
 
 
 def _class(made: object) -> str:

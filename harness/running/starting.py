@@ -6,7 +6,7 @@ import contextlib
 import shutil
 from collections.abc import Callable
 
-from harness.environments.protocol import CanStart
+from harness.environments.protocol import CanStart, Preloads
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, HistoryError, Unreachable
 from harness.running.context import RunContext
@@ -29,6 +29,8 @@ async def start(run: RunContext) -> None:
         await run.env.open()
         run.folder.write_record(record_of(run))
         await run.target.start()
+        if isinstance(run.env, Preloads):
+            await run.env.check_preloaded()
     except EnvironmentFailed as e:
         raise Unreachable(str(e)) from e
     run.folder.write_record(record_of(run, started=True))
@@ -70,7 +72,7 @@ async def prepare(run: RunContext) -> None:
 async def connect(run: RunContext) -> None:
     """Connect the clients, if that takes time: in a simulation it takes none of this machine, and
     is a part of what a seed tests."""
-    if not run.env.simulated:
+    if not run.env.simulated and run.spec.client_processes is None:
         run.begin("connect", f"connecting {run.spec.concurrency} clients")
         await run.clients.connect()
 

@@ -18,6 +18,7 @@ import asyncio
 import errno
 import os
 import random
+from collections import Counter
 from collections.abc import Callable
 from contextvars import copy_context
 
@@ -76,7 +77,9 @@ class SimulatedDisk:
         self.fsync_ns = FSYNC_NS  # the range from which a duration is drawn
         self.capacity: int | None = None  # in bytes
         self.failing_fsyncs = 0  # the number of upcoming fsyncs that fail
+        self.readable: float | None = None  # the part of each file that can be read, if not all
         self.fsyncs = 0  # so far
+        self.failed: Counter[str] = Counter()  # calls, by `sync`, `write` and `read`
 
     # --- operations of a process
 
@@ -90,6 +93,9 @@ class SimulatedDisk:
         content = self._file(name).cached
         check_range(name, offset, length)
         end = len(content) if length is None else offset + length
+        if self.readable is not None and min(end, len(content)) > self.readable * len(content):
+            self.failed["read"] += 1
+            raise OSError(errno.EIO, os.strerror(errno.EIO), name)
         return bytes(content[offset:end])
 
     def append(self, name: str, data: bytes) -> None:
@@ -107,6 +113,7 @@ class SimulatedDisk:
             file.pending.append(written)
         self._note(f"append {name} {room}")
         if room < len(data):
+            self.failed["write"] += 1
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
 
     def truncate(self, name: str, size: int) -> None:
@@ -264,6 +271,7 @@ class SimulatedDisk:
         await done
         if self.failing_fsyncs > 0:
             self.failing_fsyncs -= 1
+            self.failed["sync"] += 1
             return True
         return False
 

@@ -310,7 +310,20 @@ class SimulatedNetwork:
         end.silent_since = None
         later = end.link.rng.randrange(RETRANSMIT_NS)
         for kind, data in held:
-            self._transmit(end, kind, data, later)
+            if data or kind != "data":
+                self._transmit(end, kind, data, later)
+
+    def silence(self, source: str, sink: str, *, silent: bool) -> None:
+        """Cut the connections that `source` has opened to `sink`, and no later ones; or heal that.
+        An end that holds a segment holds all that follow, so each gets an empty one."""
+        self._note(f"silence {source}>{sink} {silent}")
+        for end in self._ends():
+            if end.number % 2 == 0 and (end.link.source, end.link.sink) == (source, sink):
+                for side in (end, end.peer):
+                    if silent:
+                        side.held.append(("data", b""))
+                    elif not side.link.cut:
+                        self._release(side)
 
     def drop_held(self, source: str) -> None:
         """Drop the held segments of a dead process, but for resets."""

@@ -82,7 +82,7 @@ class Bank:
     def __init__(self, options: WorkloadOptions) -> None:
         self._options = options
         self._values = options.values
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         reads = self._options.reads_or(READS_PERCENT)
@@ -92,7 +92,7 @@ class Bank:
         )  # fmt: skip
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
         initial = dict.fromkeys(range(ACCOUNTS), BALANCE)
@@ -113,7 +113,7 @@ class Bank:
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         bank, asked = op.value
-        self._used.setdefault(bank)
+        self.used.setdefault(bank)
         *names, ledger = self._names(bank)
         if op.f == "read":
             gets = [("GET", name) for name in names]

@@ -155,6 +155,15 @@ class UsesOtherKeys(Protocol):
 
 
 @runtime_checkable
+class Divisible(Protocol):
+    """A workload whose clients may be in several processes, each with keys of its own. The value of
+    each operation is the number of a key and something more; keys do not depend on each other.
+    `used`: the numbers of those that are read in the end."""
+
+    used: dict[int, None]
+
+
+@runtime_checkable
 class Noting(Protocol):
     """A workload that does not judge all that its name promises."""
 

@@ -54,13 +54,13 @@ class Counter:
 
     def __init__(self, options: WorkloadOptions) -> None:
         self._options = options
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         return AddsAndReads(self._options.reads_or(READS_PERCENT))
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
         return {
@@ -86,7 +86,7 @@ class Counter:
         key, value = op.value
         (name,) = self.keys_of(op)
         if op.f == "add":
-            self._used.setdefault(key)
+            self.used.setdefault(key)
             after = replies.integer("INCRBY", await connection.call("INCRBY", name, value))
             return op.completed("ok", value=[key, [value, after]])
         reply, role = await with_role(connection, "GET", name)

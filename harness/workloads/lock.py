@@ -93,13 +93,13 @@ class Lock:
         self._options = options
         self._values = options.values
         self._lease_ms = max(LEASE_MS, LEASE_PER_ERROR * options.clock_error_ms)
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         return AcquiresAndReleases()
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
         return {
@@ -119,7 +119,7 @@ class Lock:
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         lock, value = op.value
         name, token = self.keys_of(op)
-        self._used.setdefault(lock)
+        self.used.setdefault(lock)
         if op.f == "acquire":
             owner, lease_ms = self._values.stored(value[0]), self._lease_ms
             granted = await connection.call("EVAL", _ACQUIRE, 2, name, token, owner, lease_ms)

@@ -111,7 +111,7 @@ class Register:
         self._options = options
         self._values = options.values
         self._old = old_keys.OldKeys(options)
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         reads = self._options.reads_or(READS_PERCENT)
@@ -121,7 +121,7 @@ class Register:
         return self._old.among(changing)
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
         return {
@@ -155,7 +155,7 @@ class Register:
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        self._used.setdefault(key)
+        self.used.setdefault(key)
         if key >= old_keys.FIRST:
             return await self._old.apply(connection, op)
         name, values = f"{self._options.prefix}r{key}", self._values

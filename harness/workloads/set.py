@@ -67,7 +67,7 @@ class Set:
     def __init__(self, options: WorkloadOptions) -> None:
         self._options = options
         self._values = options.values
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         return Adds(
@@ -75,7 +75,7 @@ class Set:
         )
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
         bound = self._options.max_loss_s
@@ -106,7 +106,7 @@ class Set:
         key, value = op.value
         (name,) = self.keys_of(op)
         if op.f == "add":
-            self._used.setdefault(key)
+            self.used.setdefault(key)
             reply = await connection.call("SADD", name, self._values.stored(value))
             added = replies.integer("SADD", reply, least=0, most=1)
             return op.completed("ok", value=[key, [value, bool(added)]])

@@ -107,7 +107,7 @@ class OnGroups:
     def __init__(self, options: WorkloadOptions) -> None:
         self._options = options
         self._values = options.values
-        self._used: dict[int, None] = {}
+        self.used: dict[int, None] = {}
         self._scripts = transaction_scripts.Scripts()
         self._writes = Writes(options.values, appends=self.writes == "append")
         # Where a server may lack a command, or refuse it to its user, a script would stop halfway,
@@ -131,7 +131,7 @@ class OnGroups:
         )
 
     def final(self) -> Generator | None:
-        return final_reads(sorted(self._used), READ_ALL)
+        return final_reads(sorted(self.used), READ_ALL)
 
     def claims(self) -> dict[str, Checker]:
         return {
@@ -153,7 +153,7 @@ class OnGroups:
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, steps = op.value
-        self._used.setdefault(group)
+        self.used.setdefault(group)
         if op.f == "mget":
             reply, role = await with_role(connection, "MGET", *self.keys_of(op))
             values = replies.array("MGET", reply, length=len(steps))

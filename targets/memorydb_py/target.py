@@ -14,7 +14,7 @@ import asyncio
 import copy
 import os
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,7 +22,7 @@ from harness.clients import RedisConnection
 from harness.environments.protocol import CanAdopt, CanStart, Environment, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import RealHost
-from harness.targets import Digests, Disturbance, LogEntry, TargetInfo, TargetOptions
+from harness.targets import Digests, Disturbance, LogEntry, Promise, TargetInfo, TargetOptions
 from harness.topology import Topology, parted
 from targets.bugs import Planted
 from targets.control import ControlPath
@@ -128,6 +128,12 @@ class MemoryDB(OperatorCommands):
         """Return a new engine for the audit, which has neither an address nor a disk."""
         here = RealHost("audit", ("", 0), {}, Path(os.devnull), seed="audit")
         return self.parts.engine(here)
+
+    @staticmethod
+    def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise:
+        if fault == "clock-freeze":
+            return Promise("a lease is measured by a clock that must run", binds=False)
+        return Promise("primaries are linearizable, and nothing that was acknowledged is lost")
 
     def describe(self) -> TargetInfo:
         options, error_ms = dict(self.options.options), self.clock_error_ms

@@ -35,6 +35,7 @@ from targets.replicated.discovery import AWAY, Member, cluster_nodes, members
 from targets.replicated.guides import ClusterGuide, Questions
 from targets.replicated.moves import KINDS, Moves
 from targets.replicated.owners import as_told
+from targets.replicated.promises import OF_CLUSTER
 from targets.replicated.repair import SlotRepairs
 from targets.replicated.vanilla import Vanilla
 
@@ -62,6 +63,7 @@ class Cluster(Vanilla):
 
     name = "cluster"
     elects = True
+    hunting = OF_CLUSTER
     usual_nodes = 6
     settings = {**OWN, **Vanilla.settings}
 
@@ -474,6 +476,13 @@ class Cluster(Vanilla):
     async def repoint(self, nodes: Collection[str]) -> list[str]:
         """Do nothing: the nodes hear of it from each other."""
         return []
+
+    async def move_replica(self, node: str, shard: str) -> None:
+        primary = self._primary_of(shard)
+        its = next(id for id, known in self._ids.items() if known == primary)
+        await self.control.ask(node, "CLUSTER", "REPLICATE", its)
+        self._asked.outdate()
+        await self._asked.now()
 
     async def move_slots(self, first: int, last: int, shard: str) -> None:
         if self.starter is None:

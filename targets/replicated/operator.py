@@ -42,6 +42,10 @@ ASYNCHRONOUS = (
     "Replication is asynchronous: a replica that is promoted lacks what had not reached it. WAIT "
     "tells after a write whether replicas have it, see --workload wait."
 )
+SYNCED = (
+    "With --option appendfsync=always a write is on the disk before it is answered. With everysec, "
+    "which is usual, a node that loses power lacks those of the last second or two."
+)
 BOUNDED = (
     "With --option min-replicas-to-write=1 a primary that no replica follows refuses writes after "
     "min-replicas-max-lag seconds (2 in runs of the harness), so that no more than these are lost."

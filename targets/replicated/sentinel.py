@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import redis.exceptions as rx
@@ -34,6 +35,7 @@ from harness.inputs.typed import seconds
 from harness.targets import NodeRole, TargetOptions
 from harness.topology import Topology
 from targets.control import Refreshed, suppress_unless_refused
+from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer
 from targets.replicated.discovery import fields_of, watched, watched_nodes
 from targets.replicated.guides import Questions, SentinelGuide
 from targets.replicated.lineage import Claim
@@ -61,11 +63,23 @@ class Sentinel(Vanilla):
 
     name = "sentinel"
     elects = True
-    settings = {**OWN, **Vanilla.settings}
+    settings = {
+        **OWN,
+        "failover": "coordinated: the primary hands over when Sentinels are told to fail over "
+        "(Valkey 9.0 and later) [forced]",
+        "balancer": "clients connect through HAProxy, which finds the primary by the nodes' own "
+        "`role`, or by asking the `sentinels`",
+        **Vanilla.settings,
+    }
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         given = dict(options.options)
         self._own = {name: _number(name, given.pop(name, _default(name))) for name in OWN}
+        how, balancer = given.pop("failover", "forced"), given.pop("balancer", None)
+        if how not in ("forced", "coordinated"):
+            raise UsageError(f"--option failover={how}: give forced or coordinated")
+        self._how = ["COORDINATED"] if how == "coordinated" else []
+        self._balancer: Balancer | None = None
         super().__init__(env, replace(options, options=given))
         self._name, self._running = NAME, dict[str, Address]()
         self._login = self.options.credentials  # at the Sentinels
@@ -84,6 +98,9 @@ class Sentinel(Vanilla):
             raise UsageError(f"--option quorum: there are {len(self.sentinels)} Sentinels")
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
+        if self._how and self.version.startswith(("Redis", "Valkey 7", "Valkey 8")):
+            raise UsageError(f"--option failover=coordinated needs Valkey 9, not {self.version}")
+        self._balancer = None if balancer is None else Balancer(env, balancer)
         env.announce(bus=False)
 
     @classmethod
@@ -142,6 +159,8 @@ class Sentinel(Vanilla):
         """Return how to start a process: with the configuration file that it has itself rewritten
         since, if it was started before."""
         assert self.starter is not None
+        if self._balancer is not None and node == PROCESS:
+            return self._balancer.spec(self.sentinels, NAME, self.options.credentials.password)
         file = "server.conf"
         path = f"{self.starter.data_dir(node)}/{file}"
         if node in self.sentinels:
@@ -189,8 +208,14 @@ class Sentinel(Vanilla):
                 await self.starter.start(self.spec(sentinel))
         self._watching = True
         await self.settle(READY_S)
+        if self._balancer is not None:
+            await self.restart(PROCESS)
+            await self.control.wait(PROCESS, self._leads_to_primary, "finds no primary", READY_S)
 
     async def restart(self, node: str) -> None:
+        if self.starter is not None and node == PROCESS:
+            await self.starter.start(self.spec(node))
+            return
         if node not in self.sentinels:
             await super().restart(node)
             return
@@ -205,6 +230,10 @@ class Sentinel(Vanilla):
         for sentinel in self.sentinels if self._watching else ():
             await self.control.wait(sentinel, self._is_ready, "lacks others", timeout_s)
         await super().settle(timeout_s)
+
+    async def _leads_to_primary(self, balancer: str) -> bool:
+        """Return whether it does so each time: at first it takes all nodes for healthy."""
+        return all([await self.control.is_primary(balancer) for _ in self.env.nodes])
 
     async def _watches(self, sentinel: str) -> bool:
         return await self._seen_by(sentinel) is not None
@@ -317,7 +346,14 @@ class Sentinel(Vanilla):
 
         return kept
 
-    def guide(self, client_host: str) -> SentinelGuide:
+    def links(self, topology: Topology) -> set[tuple[str, str]]:
+        others = (*self.env.nodes, *self.env.client_hosts) if self._balancer is not None else ()
+        return super().links(topology) | {p for o in others for p in ((PROCESS, o), (o, PROCESS))}
+
+    def guide(self, client_host: str) -> SentinelGuide | BalancedGuide:
+        if self._balancer is not None:
+            return BalancedGuide(partial(self.open_to, PROCESS, client_host, readonly=True))
+
         def open_to(sentinel: str) -> RedisConnection:
             return self._open_to_sentinel(sentinel, client_host)
 
@@ -337,7 +373,7 @@ class Sentinel(Vanilla):
         for sentinel in self.sentinels:
             try:
                 with suppress_unless_refused():
-                    await self._ask(sentinel, "SENTINEL", "FAILOVER", self._name)
+                    await self._ask(sentinel, "SENTINEL", "FAILOVER", self._name, *self._how)
                 break
             except NotDone as e:
                 error = e

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePath
@@ -25,12 +25,13 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.targets import Evicted, TargetInfo, TargetOptions
 from targets.control import POLL_S, ControlPath, suppress_unless_refused
+from targets.replicated import promises
 from targets.replicated.binaries import Binaries
 from targets.replicated.command import Commanded
 from targets.replicated.durability import DURABLE, ask_settings, weakness, weakness_of_nodes
 from targets.replicated.evictions import Evictions
 from targets.replicated.listed import with_replicas
-from targets.replicated.operator import OperatorFailover
+from targets.replicated.operator import SYNCED, OperatorFailover
 
 # Defaults that suit runs of seconds: short delays in replication, no snapshots, no AOF.
 SHORT_RUNS = {
@@ -69,6 +70,8 @@ class Vanilla(OperatorFailover):
 
     name = "redis"
     kind = "redis"
+    hunting = promises.HUNTING
+    promise_under = staticmethod(promises.promise_under)
     settings: Mapping[str, str] = {
         "upgrade-to": "the binaries that the fault `upgrade` replaces the first with, in turn, "
         "separated by commas",
@@ -221,6 +224,13 @@ class Vanilla(OperatorFailover):
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
         return await self.control.ask(node, *command, timeout_s=timeout_s)
 
+    def remedies(self, faults: Collection[str]) -> list[str]:
+        """Return what loses less, also when machines lose power."""
+        given = self.options.options
+        lazy = given.get("appendonly") == "yes" and given.get("appendfsync") != "always"
+        cut = {"power", "power-all"} & {*faults}
+        return [*([SYNCED] if lazy and cut else []), *super().remedies(faults)]
+
     async def start(self) -> None:
         await super().start()
         await self._note_settings()
@@ -318,3 +328,4 @@ class Valkey(Redis):
 
     name = "valkey"
     kind = "valkey"
+    hunting = promises.OF_VALKEY

@@ -74,6 +74,7 @@ def test_servers_import_only_the_host_from_the_harness(drawn: nx.DiGraph) -> Non
         "targets.replicated.owners", "targets.replicated.repair",
             "targets.replicated.command", "targets.replicated.durability", "targets.operated",
         "targets.replicated.evictions", "targets.replicated.listed",
+        "targets.replicated.balancer", "targets.replicated.promises",
     }  # fmt: skip
     model = {"targets.engine.model", "targets.engine.model_recorded"}
     for a, b in drawn.edges:

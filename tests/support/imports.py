@@ -44,6 +44,7 @@ TARGET_LAYERS: tuple[tuple[str, ...], ...] = (
      "targets.replicated.guides", "targets.replicated.moves",
      "targets.replicated.discovery", "targets.replicated.binaries", "targets.replicated.owners",
      "targets.replicated.durability", "targets.replicated.repair",
+     "targets.replicated.balancer", "targets.replicated.promises",
      "targets.replicated.evictions", "targets.replicated.listed", "targets.replicated.atomic",
      "targets.memorydb_py.node.commands.",
      "targets.replicated.redis_model.commands"),

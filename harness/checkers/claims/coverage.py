@@ -194,9 +194,9 @@ def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
         if event.error is not None:
             yield f"the nodes did not settle after healing: {event.error}"
     damaged = {
-        began.what.did["process"]
+        began.what.did.get("process") or began.what.did.get("node")
         for began, healed in recorded.events.faults()
-        if healed is not None and healed.what.effect.get("noticed")
+        if healed is not None and any(map(healed.what.effect.get, ("noticed", "failed_calls")))
     }
     for event in recorded.events:
         if isinstance(event.what, Alarm) and event.what.damage and event.what.process in damaged:

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import sys
 import time
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from harness.environments import shaping
 from harness.environments.cuts import Placed
 from harness.environments.docker import engine
 from harness.environments.docker.clean import connect_again
@@ -35,8 +35,11 @@ from harness.environments.docker.found import (
     refuse_removed,
     service_of,
 )
+from harness.environments.docker.preloaded import machine_of
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
+from harness.environments.preload.machines import Preloading
+from harness.environments.preload.orders import Machine
 from harness.environments.processes import tail
 from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
@@ -47,7 +50,7 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 
 
-class AttachedContainers(OnRealNetwork):
+class AttachedContainers(OnRealNetwork, Preloading):
     """An environment of containers that run already, of which those are nodes that answer as Redis
     does. `sentinels`: the names as processes of the Sentinels that watch them."""
 
@@ -116,6 +119,14 @@ class AttachedContainers(OnRealNetwork):
         self.processes[process] = process
         self._addresses[process] = self._where(process)[0]
 
+    def machine(self, process: str) -> Machine:
+        return machine_of(self._containers[process])
+
+    def preload(self) -> None:
+        super().preload()
+        for process in self._containers:
+            self.machine(process)
+
     def known_as(self, process: str) -> Collection[str]:
         return names_of(self._containers[process])
 
@@ -135,7 +146,10 @@ class AttachedContainers(OnRealNetwork):
         state = {c.id: c.attrs["NetworkSettings"]["Networks"] for c in self._containers.values()}
         clean = clean_command("restore", self._table, json.dumps(state))
         await self.guard.register("containers", clean)
-        self.network.why_not_nodes = await shaping.why_not(LocalShell(*as_root()))
+        await self.network.examine(LocalShell(*as_root()), sys.executable)
+        for node in self.processes if self._preloads else ():
+            calm = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
+            await self.guard.register(f"disk and clocks of {node}", calm)
         for node in self.processes:
             await self.link(node)
             await self._place(node)

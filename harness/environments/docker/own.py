@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.binaries import find_server
-from harness.environments import shaping, tcp
+from harness.environments import tcp
 from harness.environments.cuts import Placed
 from harness.environments.docker import engine, image
 from harness.environments.docker.engine import (
@@ -31,6 +31,7 @@ from harness.environments.docker.engine import (
 from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
+from harness.environments.preload.machines import Preloading
 from harness.environments.processes import tail, write_files
 from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
@@ -43,7 +44,7 @@ PORT = 6379
 TRIES = 5  # to get a network, which another run may take first
 
 
-class DockerEnvironment(OnRealNetwork):
+class DockerEnvironment(OnRealNetwork, Preloading):
     """An environment of containers, which it can kill, pause and cut off."""
 
     name = "docker"
@@ -97,9 +98,10 @@ class DockerEnvironment(OnRealNetwork):
         hosts = iter(ipaddress.ip_network(subnet).hosts())
         next(hosts)  # the gateway
         self._addresses = {process: str(next(hosts)) for process in self.processes}
-        self.network.why_not_nodes = await shaping.why_not(LocalShell(*as_root()))
+        await self.network.examine(LocalShell(*as_root()), sys.executable)
         for process in self.processes:
             await self.link(process)
+        await self.install_library()
         self._deaths.open()
 
     def _ensure_image(self) -> str:
@@ -155,7 +157,7 @@ class DockerEnvironment(OnRealNetwork):
         if old is not None:
             self._earlier[spec.name] = self._earlier.get(spec.name, "") + await _logged(old)
             await in_thread(old.remove, force=True)
-        container = await in_thread(self._create, spec)
+        container = await in_thread(self._create, self.preloaded(spec))
         self._containers[spec.name] = container
         self._names[container.id] = spec.name
         try:

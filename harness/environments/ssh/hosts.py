@@ -16,10 +16,10 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
-from harness.environments import shaping
 from harness.environments.cuts import CutNetwork, Placed
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.protocol import EnvironmentOptions
+from harness.environments.shell import Shell
 from harness.environments.ssh import scripts
 from harness.environments.ssh.configured import parse_hosts
 from harness.environments.ssh.connection import HostConnection
@@ -97,8 +97,7 @@ class Hosts:
         self._opened[node] = host
         self._undo = scripts.undo(self.folder, self.table, undo_more)
         await host.root.run(scripts.install(self.folder, self._undo))
-        why_not = await shaping.why_not(host.root, f"the kernel of {host.login.name}")
-        self.network.why_not_nodes = self.network.why_not_nodes or why_not
+        await self.network.examine(host.root, "python3", f"the kernel of {host.login.name}")
 
     async def _beat(self, host: HostConnection) -> None:
         number = 0
@@ -111,6 +110,10 @@ class Hosts:
                     self._lost.setdefault(f"the watchdog of {host.login.name}")
                     return
             await asyncio.sleep(scripts.BEAT_S)
+
+    def user_shell(self, node: str) -> Shell:
+        """Return a shell of the user that makes nothing once the watchdog has taken all back."""
+        return _UnlessUndone(self.by_node[node].user, self.unless_undone)
 
     async def place(self, process: str, node: str, end: Endpoint) -> None:
         """Make a process known to the links."""
@@ -142,6 +145,15 @@ def own_addresses(output: str) -> list[str]:
     ipv6 = re.findall(r"^([0-9a-f]{32}) \S+ \S+ 00 ", output, re.MULTILINE)
     found = [*ipv4, *(str(ipaddress.IPv6Address(int(each, 16))) for each in ipv6)]
     return [a for a in dict.fromkeys(found) if not ipaddress.ip_address(a).is_loopback]
+
+
+class _UnlessUndone:
+    def __init__(self, shell: Shell, unless_undone: str) -> None:
+        self._shell = shell
+        self._unless_undone = unless_undone
+
+    async def run(self, script: str) -> str:
+        return await self._shell.run(self._unless_undone + script)
 
 
 class _WithNft:

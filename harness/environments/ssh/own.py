@@ -13,9 +13,11 @@ from typing import Any
 from harness.binaries import find_server
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
+from harness.environments.preload.machines import Preloading
 from harness.environments.processes import tail
 from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
+from harness.environments.shell import Shell
 from harness.environments.ssh import packages, scripts
 from harness.environments.ssh.examine import look_at
 from harness.environments.ssh.hosts import Hosts, together
@@ -28,7 +30,7 @@ LAST = 32_000  # below those from which the kernel dials
 POLL_S = 1.0
 
 
-class SshEnvironment(OnRealNetwork):
+class SshEnvironment(OnRealNetwork, Preloading):
     """An environment of processes on hosts, which it can kill, pause and cut off."""
 
     name = "ssh"
@@ -102,6 +104,7 @@ class SshEnvironment(OnRealNetwork):
         for process in self.processes:
             await self._place(process)
             await self.link(process)
+        await self.install_library()
         self._polling = asyncio.create_task(self._poll())
 
     async def _everywhere(self, install: Any) -> None:
@@ -146,6 +149,9 @@ class SshEnvironment(OnRealNetwork):
 
     # --- processes
 
+    def shell_of(self, process: str) -> Shell:
+        return self._hosts.user_shell(self.processes[process])
+
     async def _run(self, process: str, script: str) -> str:
         return await self._hosts.by_node[self.processes[process]].user.run(script)
 
@@ -163,7 +169,7 @@ class SshEnvironment(OnRealNetwork):
                 self._hosts.folder,
                 spec.name,
                 spec.argv,
-                spec.env,
+                self.preloaded(spec).env,
                 spec.files,
                 self._starts[spec.name],
             ),

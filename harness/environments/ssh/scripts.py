@@ -57,7 +57,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
         "if command -v nft >/dev/null; then\n"
         f"  nft delete table inet {table} 2>/dev/null\n"
         "fi\n"
-        f"if command -v tc >/dev/null; then\n{stop_script(table)}fi\n"
+        f"if command -v ip >/dev/null; then\n{stop_script(table)}fi\n"
         f"({more}) || failed=1\n"
         f"for file in {folder}/*.pid; do\n"
         '  [ -e "$file" ] || continue\n'

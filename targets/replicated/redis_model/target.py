@@ -11,7 +11,8 @@ from harness.host import Host
 from harness.inputs.search_path import python_command
 from harness.targets import Hunting, TargetInfo, TargetOptions, Trial, Weakness
 from targets.bugs import Planted
-from targets.replicated.operator import OperatorFailover
+from targets.replicated.operator import SYNCED, OperatorFailover
+from targets.replicated.promises import promise_under
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
@@ -21,11 +22,6 @@ from targets.servers.options import described
 # Defaults that suit runs of seconds; vanilla servers get the same two.
 SHORT_RUNS = {"repl-ping-replica-period": "1", "min-replicas-max-lag": "2"}
 
-SYNCED = (
-    "With --option appendfsync=always a write is on the disk before it is answered. With everysec, "
-    "which is usual, a node that loses power lacks those of the last second or two."
-)
-
 # The claims that asynchronous replication breaks when the primary changes.
 LOST_IN_FAILOVERS = frozenset(
     {"linearizable", "set", "ttl", "queue", "fencing", "exclusive", "counter"}
@@ -33,7 +29,8 @@ LOST_IN_FAILOVERS = frozenset(
 # Those that it keeps even if it loses writes.
 KEPT = frozenset({"copies", "replies", "waited", "converged", "recovers", "coverage"})
 # The faults that end its processes.
-ENDS = frozenset({"kill", "cut-and-kill", "pause-and-kill", "restart", "power", "power-all"})
+ENDS = frozenset({"kill", "cut-and-kill", "pause-and-kill", "restart", "power", "power-all",
+                  "full-disk", "failing-sync", "unreadable-disk"})  # fmt: skip
 
 
 class RedisModel(OperatorFailover):
@@ -44,6 +41,7 @@ class RedisModel(OperatorFailover):
     alarms: Sequence[str] = ("Traceback (most recent call last)",)
     settings: Mapping[str, str] = described(Settings)
     bugs = BUGS.described()
+    promise_under = staticmethod(promise_under)
     hunting = Hunting(
         workloads=("register", "rw-register", "wait", "set", "ttl", "list-append", "queue",
                    "replica-reads", "wait", "lock", "counter"),

@@ -1,0 +1,34 @@
+"""Containers that run already have a disk and clocks of their own if their owner has added the
+library. Their data is reached by the path of its volume on this machine."""
+
+from __future__ import annotations
+
+import json
+from pathlib import PurePosixPath
+from typing import Any
+
+from harness.environments.docker.found import service_of
+from harness.environments.preload.orders import DATA, NAME, Machine, library
+from harness.environments.shell import LocalShell, as_root
+from harness.errors import UsageError
+
+INSIDE = f"/{NAME}"
+
+
+def machine_of(container: Any) -> Machine:
+    """Return the disk and the clocks of a container. Raises `UsageError`, with the lines of compose
+    that it lacks."""
+    config = container.attrs["Config"]
+    variables = dict(each.partition("=")[::2] for each in config["Env"] or ())
+    data = PurePosixPath(variables.get(DATA) or config["WorkingDir"] or "/data")
+    mounts = {PurePosixPath(each["Destination"]): each for each in container.attrs["Mounts"]}
+    volume = next((each for each in (data, *data.parents) if each in mounts), None)
+    if volume is None or DATA not in variables or NAME not in variables.get("LD_PRELOAD", ""):
+        volumes = [f"{library()}:{INSIDE}:ro", *([str(data)] if volume is None else [])]
+        raise UsageError(
+            f"{container.name} runs without a disk and clocks of its own: add to the service "
+            f"{service_of(container)}, and start it again: `volumes: {json.dumps(volumes)}` and "
+            f"`environment: {{LD_PRELOAD: {INSIDE}, {DATA}: {data}}}`, which is its data directory"
+        )
+    here = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
+    return Machine(shell=LocalShell(*as_root()), library=str(library()), data=str(here))

@@ -1,0 +1,147 @@
+"""The capabilities of disks and clocks, for an environment whose processes load the library."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import os
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+
+from harness.environments.preload import orders, power
+from harness.environments.preload.orders import NAME, OWN, Machine
+from harness.environments.protocol import DiskCall, LostPower, ProcessSpec
+from harness.environments.shell import LocalShell, Shell
+from harness.errors import EnvironmentFailed, UsageError
+from harness.streams import stream
+
+MILLION = 10**6
+
+
+class Preloading:
+    """A part of an environment. The library, and the clocks of each host, are beside the data
+    directories; nothing is loaded unless `preload` was called."""
+
+    nodes: tuple[str, ...]
+    processes: dict[str, str]
+    seed: int
+    _preloads = False
+    _cuts = 0
+
+    def data_dir(self, process: str) -> str:
+        raise NotImplementedError
+
+    async def kill(self, process: str, *, drop_held: bool = False) -> None:
+        raise NotImplementedError
+
+    async def state(self, process: str) -> str:
+        raise NotImplementedError
+
+    def shell_of(self, process: str) -> Shell:
+        """Return a shell that sees the files of a process, as its user."""
+        return LocalShell()
+
+    def machine(self, process: str) -> Machine:
+        """Return the disk and the clocks of a process."""
+        data = self.data_dir(process)
+        beside = f"{os.path.dirname(data)}/{OWN}"
+        clock = f"{beside}/clocks-{self.processes[process]}"
+        return Machine(
+            shell=self.shell_of(process), library=f"{beside}/{NAME}", data=data, clock=clock
+        )
+
+    def _machine(self, process: str) -> Machine:
+        if not self._preloads:
+            raise EnvironmentFailed(
+                "the servers were started without a disk and clocks of their own: name the fault "
+                "in --nemesis"
+            )
+        return self.machine(process)
+
+    def _on(self, hosts: Sequence[str]) -> list[str]:
+        return [process for process, host in self.processes.items() if host in hosts]
+
+    # --- loading it
+
+    def preload(self) -> None:
+        orders.library()
+        self._preloads = True
+
+    async def install_library(self) -> None:
+        """Put the library where processes will find it; call it at the end of `open`."""
+        if not self._preloads:
+            return
+        content = base64.encodebytes(orders.library().read_bytes()).decode()
+        for process in {host: process for process, host in self.processes.items()}.values():
+            machine = self.machine(process)
+            path = shlex.quote(machine.library)
+            await machine.shell.run(
+                f'set -e\nmkdir -p "$(dirname {path})"\n'
+                f"[ -e {path} ] || base64 -d > {path} <<'BASE64'\n{content}BASE64\n"
+            )
+            await machine.order()
+
+    def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
+        """Return how to start a process with the library. `others`: that it would load anyway."""
+        if not self._preloads:
+            return spec
+        machine = self.machine(spec.name)
+        path = machine.library
+        if {" ", ":"} & set(path):  # the loader would take it for two
+            path = os.path.relpath(path, machine.data)
+        loaded = f"{path} {spec.env.get('LD_PRELOAD', others)}".strip()
+        return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
+
+    async def check_preloaded(self) -> None:
+        for process in self.nodes if self._preloads else ():
+            if not (await self.machine(process).order()).listens:
+                raise UsageError(
+                    f"{process} does not use the library that gives it a disk and clocks: its "
+                    "program is static, calls the kernel by itself as Go does, or is started "
+                    "without LD_PRELOAD; give another one, or other faults"
+                )
+
+    # --- disks
+
+    async def slow_disk(self, process: str, fsync_ms: int) -> int:
+        return (await self._machine(process).order("slow", fsync_ms)).syncs
+
+    async def fail_disk(self, process: str, call: DiskCall, part: float | None) -> int:
+        value = 0 if part is None else 1 + round(part * MILLION)
+        told = await self._machine(process).order(call, value)
+        return {"sync": told.failed_syncs, "write": told.failed_writes}.get(call, told.failed_reads)
+
+    async def power_off(self, nodes: Sequence[str]) -> LostPower:
+        machines = {process: self._machine(process) for process in self._on(nodes)}
+        alive = [process for process in machines if await self.state(process) != "dead"]
+        await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
+        self._cuts += 1
+        losses = await asyncio.gather(*(self._lose(*each) for each in machines.items()))
+        return LostPower(sum(each.bytes for each in losses), sum(each.names for each in losses))
+
+    async def _lose(self, process: str, machine: Machine) -> power.Loss:
+        if (await machine.order()).unrecorded:
+            raise EnvironmentFailed(
+                f"it is not known what {process} has synced: {machine.data}/{OWN} can't be written"
+            )
+        cache, files = power.seen(await machine.shell.run(power.looking(machine.data)))
+        rng = stream(self.seed, f"disk/{process}/{self._cuts}")
+        loss = power.loss(machine.data, cache, files, rng)
+        await machine.shell.run(loss.script)
+        return loss
+
+    # --- clocks
+
+    def _clocks(self, node: str) -> Machine:
+        return self._machine(self._on([self.processes.get(node, node)])[0])
+
+    async def drift_clock(self, node: str, ppm: int) -> None:
+        await self._clocks(node).order("drift", ppm)
+
+    async def jump_clock(self, node: str, ns: int) -> None:
+        await self._clocks(node).order("jump", ns)
+
+    async def clock_error(self, node: str) -> tuple[int, int]:
+        told = await self._clocks(node).order()
+        return told.wall_ns, told.monotonic_ns

@@ -1,0 +1,144 @@
+// The journal: what a loss of power may undo. harness/environments/preload/journal.py has its
+// lines, and undoes them.
+//
+// Appends are not recorded, only the size that a sync has covered: so they cost nothing, and count
+// also where the C library writes by itself. Bytes that are overwritten or cut off are copied to
+// the file `before`, and a file that loses its name keeps one in `kept`, until a folder is synced.
+#include "machine.h"
+
+#include <dirent.h>
+#include <stdio.h>
+#include <string.h>
+
+static const char* within_data(const char* path) {
+  size_t length = strlen(data);
+  if (strncmp(path, data, length) != 0) return NULL;
+  if (path[length] != '/') return path[length] ? NULL : ".";
+  const char* name = path + length + 1;
+  bool is_own = strncmp(name, OWN, sizeof OWN - 1) == 0 && strchr("/", name[sizeof OWN - 1]);
+  return is_own ? NULL : name;
+}
+
+static ssize_t path_of(int fd, char* path) {
+  char link[32];
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  ssize_t length = readlink(link, path, PATH_BYTES - 1);
+  if (length >= 0) path[length] = 0;
+  return length;
+}
+
+// Return the name of an open file in the data directory, NULL if it is elsewhere. `path`: room.
+const char* data_name(int fd, char* path) {
+  return disk && path_of(fd, path) > 0 ? within_data(path) : NULL;
+}
+
+// The same for a name, which need not exist.
+const char* data_name_at(int folder, const char* name, char* path) {
+  if (!disk) return NULL;
+  const char* slash = strrchr(name, '/');
+  snprintf(path, PATH_BYTES, "%.*s.", slash ? (int)(slash + 1 - name) : 0, name);
+  int parent = syscall(SYS_openat, folder, path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+  if (parent < 0) return NULL;
+  ssize_t length = path_of(parent, path);
+  close(parent);
+  if (length <= 0) return NULL;
+  snprintf(path + length, PATH_BYTES - length, "/%s", slash ? slash + 1 : name);
+  return within_data(path);
+}
+
+int64_t next_number(void) { return ++disk->numbered; }
+
+static char* in_hex(char* to, const char* name) {
+  static const char DIGITS[] = "0123456789abcdef";
+  if (name) *to++ = ' ';
+  for (const unsigned char* at = (const unsigned char*)name; at && *at; at++) {
+    *to++ = DIGITS[*at >> 4];
+    *to++ = DIGITS[*at & 15];
+  }
+  return to;
+}
+
+// The file is opened each time: a server may close descriptors that it does not know.
+void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
+            const char* other) {
+  int before = errno;
+  char line[32 * (count + 2) + 2 * (name ? strlen(name) : 0) + 2 * (other ? strlen(other) : 0)];
+  char* end = line + sprintf(line, "%c %ld", kind, (long)number);
+  for (int i = 0; i < count; i++) end += sprintf(end, " %lu", (unsigned long)values[i]);
+  end = in_hex(in_hex(end, name), other);
+  *end++ = '\n';
+  int fd = open_own("journal", O_WRONLY | O_APPEND);
+  if (syscall(SYS_write, fd, line, end - line) != end - line) disk->unrecorded++;
+  if (fd >= 0) close(fd);
+  errno = before;
+}
+
+static void record_folder(int fd) {
+  DIR* folder = fdopendir(fd);
+  if (!folder) disk->unrecorded++;
+  for (struct dirent* entry; folder && (entry = readdir(folder));) {
+    const char* name = entry->d_name;
+    struct stat file;
+    if (!strcmp(name, ".") || !strcmp(name, "..") || !strcmp(name, OWN) ||
+        syscall(SYS_newfstatat, fd, name, &file, AT_SYMLINK_NOFOLLOW) != 0)
+      continue;
+    if (S_ISREG(file.st_mode))
+      record('S', next_number(), (int64_t[]){file.st_ino, file.st_size}, 2, NULL, NULL);
+    else if (S_ISDIR(file.st_mode) && strcmp(name, "lost+found"))
+      record_folder(syscall(SYS_openat, fd, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  }
+  if (folder) closedir(folder);
+}
+
+// Begin a journal, unless there is one: all that the machine finds when it starts is on its disk.
+void record_all(void) {
+  int fd = open_own("journal", O_WRONLY | O_CREAT | O_EXCL);
+  if (fd < 0) return;
+  close(fd);
+  disk->unrecorded = disk->saved = 0;
+  record_folder(syscall(SYS_openat, AT_FDCWD, data, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  record('B', next_number(), NULL, 0, NULL, NULL);
+}
+
+// Record that bytes of a file are about to be overwritten, or cut off.
+void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts) {
+  if (offset + length > file->st_size) length = file->st_size - offset;
+  if (length <= 0) return;
+  int before = errno;
+  char link[32], bytes[4096];
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  int from = syscall(SYS_openat, AT_FDCWD, link, O_RDONLY | O_CLOEXEC);
+  int to = open_own("before", O_WRONLY | O_CREAT);
+  int64_t at = atomic_fetch_add(&disk->saved, length), copied = 0;
+  while (copied < length) {
+    int64_t most =
+        length - copied < (int64_t)sizeof bytes ? length - copied : (int64_t)sizeof bytes;
+    int64_t got = syscall(SYS_pread64, from, bytes, most, offset + copied);
+    if (got <= 0 || syscall(SYS_pwrite64, to, bytes, got, at + copied) != got) break;
+    copied += got;
+  }
+  if (from >= 0) close(from);
+  if (to >= 0) close(to);
+  if (copied < length) disk->unrecorded++;
+  int64_t values[] = {file->st_ino, file->st_size, offset, length, at};
+  record(cuts ? 'T' : 'W', next_number(), values, 5, NULL, NULL);
+  errno = before;
+}
+
+// Give a file that is about to lose its name another one.
+void keep(int folder, const char* name, int64_t number) {
+  char path[PATH_BYTES + 64];
+  int length = snprintf(path, sizeof path, "%s/" OWN "/kept", data);
+  mkdir(path, 0700);
+  snprintf(path + length, sizeof path - length, "/%ld", (long)number);
+  if (syscall(SYS_linkat, folder, name, AT_FDCWD, path, 0) != 0 && errno != ENOENT)
+    disk->unrecorded++;
+}
+
+void forget_kept(int64_t before) {
+  int fd = open_own("kept", O_RDONLY | O_DIRECTORY);
+  DIR* folder = fd < 0 ? NULL : fdopendir(fd);
+  for (struct dirent* entry; folder && (entry = readdir(folder));)
+    if (number_in(entry->d_name) < before) syscall(SYS_unlinkat, fd, entry->d_name, 0);
+  if (folder) closedir(folder);
+}

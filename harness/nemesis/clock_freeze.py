@@ -1,0 +1,119 @@
+"""A machine is paused as a virtual one is: its clocks do not notice."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Any
+
+from msgspec import Meta
+
+from harness.environments.protocol import CanPause, CanSkewClocks, Environment
+from harness.nemesis import victims
+from harness.nemesis.availability import lacking
+from harness.nemesis.clock_drift import CLOCKS, NOTICEABLE_NS
+from harness.nemesis.pause import PAUSES
+from harness.nemesis.protocol import (
+    Arguments,
+    DrawContext,
+    Effect,
+    Layer,
+    Skipped,
+    Traits,
+    rolled_back_on_failure,
+)
+from harness.nemesis.system import System
+from harness.targets import FailsOver, HasLease, Target
+
+STILL_PPM = -999_999  # a simulated clock must advance
+USUAL_MS = 2000
+
+
+class Freeze(victims.Victim):
+    """`corrected`: the wall clock is set right on waking, so the monotonic one alone is behind."""
+
+    ms: Annotated[int, Meta(ge=1, le=20_000)]
+    corrected: bool
+
+
+class ClockFreeze:
+    """The host of a node stands still with its clocks, as a paused virtual machine does, and goes
+    on as if no time had passed. Its wall clock is set right at once, or on healing."""
+
+    name = "clock-freeze"
+    traits = Traits(
+        layer=Layer.PROCESSES, disturbs=frozenset({"processes", "wall-clock", "clock-rate"}),
+        in_all=False, preloads=True,
+    )  # fmt: skip
+    takes = Freeze
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, environment=CLOCKS) or lacking(target, env, environment=PAUSES)
+
+    def draw(self, chance: DrawContext, system: System[CanSkewClocks, Target]) -> Arguments:
+        target, replaced_ms = system.target, USUAL_MS
+        if isinstance(target, HasLease):
+            replaced_ms = target.takeover_ms
+        elif isinstance(target, FailsOver):
+            replaced_ms = target.failover_ms or USUAL_MS
+        return {
+            "victim": victims.draw_node(chance, system),
+            "ms": min(20_000, chance.rng.randint(replaced_ms // 2, 2 * replaced_ms)),
+            "corrected": chance.rng.random() < 0.5,
+        }
+
+    def injection_ms(self, arguments: Arguments, target: Target) -> int:
+        return int(arguments["ms"])
+
+    async def inject(self, system: System[CanSkewClocks, Target], arguments: Arguments) -> Frozen:
+        node = victims.resolve(arguments["victim"], system)
+        there = system.on(system.env.processes[node])
+        if not system.tolerated(there):
+            raise Skipped(f"the host of {node} may not be lost now")
+        frozen = Frozen(system, node, [p for p in there if p not in system.down | system.paused])
+        async with rolled_back_on_failure(frozen):
+            await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
+        return frozen
+
+
+class Frozen:
+    def __init__(
+        self, system: System[CanSkewClocks, Target], node: str, processes: list[str]
+    ) -> None:
+        self.did: dict[str, Any] = {"node": node}
+        self._env = system.env
+        self._node = node
+        self._paused = processes
+        self._lost_ns = self._behind_ns = 0  # of the monotonic clock, and of the wall clock now
+
+    async def stand_still(self, ms: int, *, corrected: bool) -> None:
+        env, node = self._env, self._node
+        assert isinstance(env, CanPause)
+        _, before = await env.clock_error(node)
+        try:
+            await env.drift_clock(node, STILL_PPM)
+            for process in self._paused:
+                await env.pause(process)
+            await asyncio.sleep(ms / 1000)
+        finally:
+            await env.drift_clock(node, 0)
+            self._lost_ns = self._behind_ns = before - (await env.clock_error(node))[1]
+        self.did |= {"clock_ms": -round(self._lost_ns / 1e6, 3), "corrected": corrected}
+        if corrected:
+            await self._correct()
+        await self._wake()
+
+    async def _correct(self) -> None:
+        await self._env.jump_clock(self._node, self._behind_ns)
+        self._behind_ns = 0
+
+    async def _wake(self) -> None:
+        assert isinstance(self._env, CanPause)
+        while self._paused:
+            await self._env.resume(self._paused[-1])
+            self._paused.pop()
+
+    async def heal(self) -> Effect:
+        await self._wake()
+        await self._correct()
+        measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
+        return Effect(self._lost_ns >= NOTICEABLE_NS, measured)

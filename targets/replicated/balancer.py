@@ -1,0 +1,133 @@
+"""HAProxy before the primary: clients know one address, and it finds out where that leads.
+
+`role` is the configuration that is copied most: each node that calls itself a primary gets
+connections. So does one that was replaced and has not heard of it. With `sentinels` only the node
+does that most Sentinels name, and its connections are closed when they no longer do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Final
+
+import redis.exceptions as rx
+
+from harness.clients import ConnectFailed, RedisConnection
+from harness.environments.protocol import CanStart, ProcessSpec, Remote
+from harness.errors import UsageError
+from harness.host import Address
+
+PROCESS: Final = "balancer"
+KINDS: Final = ("role", "sentinels")
+CHECK: Final = "check inter 200ms fall 2 rise 2"
+ASK_S: Final = 1.0
+
+
+class Balancer:
+    """The process. `kind`: one of `KINDS`. Raises `UsageError`."""
+
+    def __init__(self, env: CanStart, kind: str) -> None:
+        if kind not in KINDS:
+            raise UsageError(f"--option balancer={kind}: give {' or '.join(KINDS)}")
+        if isinstance(env, Remote) and env.name != "netns":
+            raise UsageError("--option balancer runs HAProxy of this machine: give --env local")
+        program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
+        if program is None:
+            raise UsageError("--option balancer: haproxy is not on PATH: install the package")
+        self._env, self._kind, self._program = env, kind, program
+        env.declare(PROCESS, PROCESS)
+
+    def spec(self, sentinels: Sequence[str], name: str, password: str | None) -> ProcessSpec:
+        """Return how to start it. `name`: by which the Sentinels know the primary."""
+        env = self._env
+        at = {p: env.address(p, seen_from=PROCESS) for p in (*env.nodes, *sentinels)}
+        login = [] if not password else _exchange(("AUTH", password), "string +OK")
+        lines = [
+            "global", "nbthread 1", "maxconn 400",
+            "defaults", "mode tcp", "timeout connect 1s", "timeout check 1s",
+            "timeout client 1h", "timeout server 1h",
+            "listen primary", "bind {}:{}".format(*env.control_address(PROCESS)),
+        ]  # fmt: skip
+        if self._kind == "role":
+            asks = _exchange(("INFO", "replication"), "string role:master")
+            lines += ["option tcp-check", *login, *asks]
+            lines += [f"server {node} {_shown(at[node])} {CHECK}" for node in env.nodes]
+        else:
+            lines += self._by_sentinels(at, sentinels, name, login)
+        path = f"{env.data_dir(PROCESS)}/haproxy.cfg"
+        files = {"haproxy.cfg": "\n".join([*lines, ""]).encode()}
+        argv = [self._program, "-db", "-f", path]
+        return ProcessSpec(name=PROCESS, node=PROCESS, argv=argv, files=files)
+
+    def _by_sentinels(
+        self, at: Mapping[str, Address], sentinels: Sequence[str], name: str, login: list[str]
+    ) -> list[str]:
+        nodes, most = self._env.nodes, len(sentinels) // 2 + 1
+        lines = [
+            "option tcp-check",
+            *login,
+            *_exchange(("INFO", "replication"), "string role:master"),
+        ]
+        lines += [f"use-server {node} if {{ nbsrv(named-{node}) ge {most} }}" for node in nodes]
+        closes = "on-marked-down shutdown-sessions"
+        lines += [f"server {n} {_shown(at[n])} weight 0 {CHECK} {closes}" for n in nodes]
+        for node in nodes:
+            host, port = self._env.address(node, seen_from=node)
+            reply = f"${len(host)}\r\n{host}\r\n${len(str(port))}\r\n{port}\r\n".encode().hex()
+            asks = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
+            lines += [f"backend named-{node}", "option tcp-check", *login, *asks]
+            lines += [f"server {each} {_shown(at[each])} {CHECK}" for each in sentinels]
+        return lines
+
+
+def _shown(address: Address) -> str:
+    return "{}:{}".format(*address)
+
+
+def _exchange(command: Sequence[str], expected: str) -> list[str]:
+    words = [word.encode(errors="surrogateescape") for word in command]
+    sent = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
+    return [f"tcp-check send-binary {sent.hex()}", f"tcp-check expect {expected}"]
+
+
+class BalancedGuide:
+    """Connects to the balancer before the first operation and after each failure. The history names
+    nodes, so it asks which one has answered."""
+
+    def __init__(self, connect: Callable[[], RedisConnection]) -> None:
+        self._connect = connect
+        self._node: str | None = None
+        self._opened: RedisConnection | None = None  # that the client has not taken yet
+
+    async def primary_for(self, keys: Sequence[str]) -> str:
+        if self._node is None:
+            await self.close()
+            self._opened = self._connect()
+            await self._opened.open()
+            try:
+                async with asyncio.timeout(ASK_S):
+                    _, folder = await self._opened.call("CONFIG", "GET", "dir")
+            except (rx.RedisError, OSError, TimeoutError) as e:
+                raise ConnectFailed(f"the balancer leads to no node: {e}"[:160]) from e
+            self._node = PurePosixPath(str(folder)).name
+        return self._node
+
+    def connection_to(self, node: str) -> RedisConnection:
+        if node != self._node or self._opened is None:
+            raise ConnectFailed(f"the balancer does not lead to {node}")
+        opened, self._opened = self._opened, None
+        return opened
+
+    def failed(self, node: str) -> None:
+        self._node = None
+
+    def redirected(self, error: rx.AskError) -> str | None:
+        return None
+
+    async def close(self) -> None:
+        if self._opened is not None:
+            await self._opened.close()
+        self._opened = None
