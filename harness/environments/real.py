@@ -36,7 +36,7 @@ class RealTime:
 
     def __init__(self, options: EnvironmentOptions) -> None:
         logs = options.run_dir / "logs"
-        self.seed = options.seed
+        self.given = options
         self.exits: list[Exit] = []
         self.proxy = ProxyControl(logs / "proxy.log", options.seed)
         self.guard = Guard(logs / "guard.log", password=options.credentials.password)

@@ -217,6 +217,12 @@ class CommandModel:
             return False
         if known.name in ("LPOP", "RPOP") and list(words[2:]) == ["0"] and self._before_7:
             return False  # some of 6.2 do not look at the key then
+        if (
+            self._before_7
+            and known.name.startswith(("XGROUP", "XINFO"))
+            and not known.fits(command)
+        ):
+            return False  # 6.2 looks for the key and the group before it counts the words
         odd = _WORDS_LEFT_OUT & capitals(words[1:])
         if (
             known.name.startswith("SORT")

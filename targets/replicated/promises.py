@@ -55,7 +55,7 @@ HUNTING: Final = Hunting(
         Trial(nemesis="rewrite,power-all"),
         Trial(nemesis="slow-disk,power"),
         Trial(nemesis="resync,restart"),
-        Trial(nemesis="resync,server-failover"),
+        Trial(nemesis="resync,pause"),
         Trial(nemesis="rewrite,full-disk"),
     ),
     first=0,

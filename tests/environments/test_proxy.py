@@ -428,3 +428,24 @@ def test_a_socket_that_was_just_reset_does_not_stop_the_healing(tmp_path: Path) 
         writer.close()
 
     with_proxy(tmp_path, test)
+
+
+def test_silent_connections_tell_no_end_and_new_ones_work(tmp_path: Path) -> None:
+    async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
+        reader, writer = await asyncio.open_connection(LOOPBACK, port)
+        writer.write(b"a")
+        assert await reader.read(1) == b"a"
+        await proxy.silence([("c", "s")], silent=True)
+        writer.write(b"b")
+        writer.write_eof()
+        assert await silent(reader)
+        assert not echo.ended.is_set()
+        new_reader, new_writer = await asyncio.open_connection(LOOPBACK, port)
+        new_writer.write(b"c")
+        assert await new_reader.read(1) == b"c"
+        await proxy.silence([("c", "s")], silent=False)
+        assert await reader.read() == b"b"
+        writer.close()
+        new_writer.close()
+
+    with_proxy(tmp_path, test)

@@ -34,6 +34,12 @@ def run(folder: Path, nemesis: str, nodes: int = 3, **options: str) -> Judged:
         "cut-and-kill",
         "partition-turn",
         "wipe-behind",
+        "failing-sync,power-all",
+        "full-disk",
+        "stalled-disk",
+        "unreadable-disk",
+        "throttle",
+        "half-open",
     ],
 )
 def test_the_reference_stands_it_and_it_has_effects(tmp_path: Path, nemesis: str) -> None:
@@ -42,6 +48,13 @@ def test_the_reference_stands_it_and_it_has_effects(tmp_path: Path, nemesis: str
     for name in nemesis.split(","):
         effects = [e.what for _, e in judged.recorded.events.faults() if e is not None]
         assert any(e.fault == name and e.effective for e in effects)
+
+
+def test_a_primary_whose_clock_stood_still_reads_old_values_and_is_not_accused(tmp_path) -> None:
+    results = run(tmp_path, "clock-freeze").results
+    assert results.valid == "unknown"
+    assert results.why.startswith("promised: nothing is promised under clock-freeze")
+    assert results.claims["linearizable"].valid is False
 
 
 @pytest.mark.parametrize(

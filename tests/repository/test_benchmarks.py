@@ -18,6 +18,7 @@ TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 BRIEFLY = {
     "anomalies.py": ["--most", "1000"],
     "bars.py": ["--quick", "--rounds", "1"],
+    "client_processes.py": ["--seconds", "1", "--most", "1"],
     "command_errors.py": ["--runs", "1", "--seconds", "1"],
     "drivers.py": ["--driver", "redis-py", "--target", "redis", "--fault", "reset"],
     "files.py": ["--operations", "100000", "--rounds", "1"],
@@ -29,6 +30,7 @@ BRIEFLY = {
     "memorydb.py": ["--rounds", "1", "--seconds", "0.2"],
     "moves.py": ["--keys", "500"],
     "porcupine_data.py": ["--rounds", "1", str(TEST_DATA)],
+    "preload.py": ["--rounds", "1", "--requests", "500"],
     "python_model.py": ["--operations", "2000", "--rounds", "1"],
     "recording.py": ["--rounds", "1", "--seconds", "0.2"],
     "recovery.py": ["2000"],
@@ -43,6 +45,7 @@ BRIEFLY = {
 ON_PATH = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
+    "preload.py": "redis-benchmark",
     "recording.py": "redis-benchmark",
     "shards.py": "redis-benchmark",
 }

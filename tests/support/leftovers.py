@@ -32,6 +32,7 @@ def snapshot(
     }  # fmt: skip
     for name in namespaces:
         state[f"rules of {name}"] = _out("ip", "netns", "exec", name, "nft", "list", "ruleset")
+        state[f"routing of {name}"] = _out("ip", "-n", name, "rule")
         state[f"queues of {name}"] = _out("tc", "-n", name, "qdisc")
     if client is None:  # containers have the namespaces and devices of their engine
         state["namespaces"] = sorted(_out("ip", "netns", "list").split("\n"))
@@ -46,6 +47,7 @@ def snapshot(
             rules = _out("nsenter", "-t", pid, "-n", "nft", "list", "ruleset")
             # Docker's own rules for names have other ports after each start, and counters.
             state[f"rules of {container.name}"] = re.sub(r"\d+", "", rules)
+            state[f"routing of {container.name}"] = _out("nsenter", "-t", pid, "-n", "ip", "rule")
             networks = container.attrs["NetworkSettings"]["Networks"]
             state[f"networks of {container.name}"] = {
                 name: sorted(set(each["Aliases"] or ()) - {container.short_id})
@@ -80,7 +82,8 @@ def _processes(namespaces: Sequence[str]) -> list[str]:
             ours = path.name in there or mark in (path / "environ").read_bytes()
         except OSError:
             continue
-        words = ("-server", "harness.environments", "targets.", "watchdog.sh")
+        words = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
+                 "harness run", " -I -S - harness")  # fmt: skip
         if ours and any(word in command for word in words) and "pytest" not in command:
             found.append(command[:120].strip())
     return sorted(found)

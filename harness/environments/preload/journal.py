@@ -6,17 +6,21 @@ in hexadecimal, relative to the data directory.
     S inode size      a file was synced          F inode size      its sync failed
     D inode size      a folder was synced        B                 the files of the start are listed
     C inode name      a file was made            U inode name      a name was removed
-    R inode old new   a file was renamed         K inode           it syncs each write
+    K inode           it syncs each write
+    R inode size old new             it was renamed; the size is 0 unless it replaced another
     W inode size offset length at    bytes were overwritten; the file `before` has them, from `at`
     T inode size offset length at    bytes were cut off
     A                 something was synced, and it is not known what
 
-The model is what ext4 does in its usual mode, not the least that POSIX allows: a server that is
+The model is what ext4 and XFS may do, not the least that POSIX allows: a server that is
 right on the disks that people have must not be accused. Changes of names reach the disk in order;
 the sync of a folder covers all, and that of a file its own name. See Pillai et al., "All File
 Systems Are Not Created Equal", OSDI 2014. A sync that fails marks its pages as clean, so no later
 one writes them, unless they change again: Rebello et al., "Can Applications Recover from fsync
 Failures?", ATC 2020.
+
+The two differ where a file replaces another one by a rename without having been synced. ext4 writes
+its data first (auto_da_alloc); on XFS the name may come to stand for an empty file.
 """
 
 from __future__ import annotations
@@ -32,6 +36,7 @@ PAGE: Final = 4096
 class Overwrite(NamedTuple):
     """Bytes that a file had. `size`: of the file before. `cuts`: whether they were cut off."""
 
+    number: int
     size: int
     offset: int
     length: int
@@ -40,20 +45,23 @@ class Overwrite(NamedTuple):
 
 
 class Renaming(NamedTuple):
-    """A change of names. `old`: None if the file was made; `new`: None if it was removed."""
+    """A change of names. `old`: None if the file was made; `new`: None if it was removed. `writes`:
+    how many bytes of the file are on the disk before the change is."""
 
     number: int
     inode: int
     old: str | None
     new: str | None
+    writes: int = 0
 
 
 @dataclass
 class File:
-    """`synced`: its size on the disk. `overwrites`: since the last sync.
-    `holes`: ranges that a failed sync has dropped. `is_safe`: it can lose nothing."""
+    """`synced`: its size on the disk, `as_of` the line with this number. `overwrites`: since
+    then. `holes`: ranges that a failed sync has dropped. `is_safe`: it can lose nothing."""
 
     synced: int = 0
+    as_of: int = 0
     overwrites: list[Overwrite] = field(default_factory=list)
     holes: list[tuple[int, int]] = field(default_factory=list)
     is_safe: bool = False
@@ -73,9 +81,18 @@ class Cache:
     names: list[Renaming] = field(default_factory=list)
     is_known: bool = False
 
+    def settle(self, count: int) -> None:
+        """Take the first changes of names to be on the disk."""
+        for change in self.names[:count]:
+            file = self.files[change.inode] if change.writes else None
+            if file is not None and file.as_of < change.number:
+                file.synced, file.as_of = change.writes, change.number
+                file.overwrites = [each for each in file.overwrites if each.number > change.number]
+        del self.names[:count]
 
-def read(journal: str) -> Cache:
-    """Return the state after the lines of a journal."""
+
+def read(journal: str, *, renames_write: bool = True) -> Cache:
+    """Return the state after the lines of a journal. `renames_write`: as on ext4."""
     cache = Cache()
     lines = [line.split() for line in journal.splitlines()]
     for kind, number, *rest in sorted(lines, key=lambda words: int(words[1])):
@@ -84,23 +101,25 @@ def read(journal: str) -> Cache:
         if kind == "B":
             cache.is_known = True
         elif kind == "D":
-            cache.names.clear()
+            cache.settle(len(cache.names))
         elif kind in "CRU":
-            _note_name(cache, kind, int(number), int(rest[0]), rest[1:])
+            writes = int(rest.pop(1)) * renames_write if kind == "R" else 0
+            _note_name(cache, kind, int(number), rest, writes)
         else:
-            _note_content(cache, kind, *map(int, rest))
+            _note_content(cache, kind, int(number), *map(int, rest))
     return cache
 
 
-def _note_name(cache: Cache, kind: str, number: int, inode: int, words: list[str]) -> None:
-    names: list[str | None] = [os.fsdecode(bytes.fromhex(word)) for word in words]
+def _note_name(cache: Cache, kind: str, number: int, words: list[str], writes: int) -> None:
+    inode = int(words[0])
+    names: list[str | None] = [os.fsdecode(bytes.fromhex(word)) for word in words[1:]]
     old, new = {"C": [None, *names], "R": names, "U": [*names, None]}[kind]
     if kind == "C":
-        cache.files[inode] = File()  # another one may have had the inode
-    cache.names.append(Renaming(number, inode, old, new))
+        cache.files[inode] = File(as_of=number)  # another one may have had the inode
+    cache.names.append(Renaming(number, inode, old, new, writes))
 
 
-def _note_content(cache: Cache, kind: str, inode: int, *values: int) -> None:
+def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int) -> None:
     file = cache.files[inode]
     if kind == "K":
         file.is_safe = True
@@ -108,7 +127,7 @@ def _note_content(cache: Cache, kind: str, inode: int, *values: int) -> None:
         file.holes.append((file.clean, values[0]))
     elif kind in "WT":
         size, offset, length, at = values
-        change = Overwrite(size, offset, length, at, cuts=kind == "T")
+        change = Overwrite(number, size, offset, length, at, cuts=kind == "T")
         file.overwrites.append(change)
         # Its first page is written again as a whole, and so is what comes after a cut.
         page = change.offset // PAGE * PAGE
@@ -117,7 +136,7 @@ def _note_content(cache: Cache, kind: str, inode: int, *values: int) -> None:
         (size,) = values
         # An append has made the last page of a hole dirty again.
         file.holes = [(a, b // PAGE * PAGE if size > b else b) for a, b in file.holes]
-        file.synced = size
+        file.synced, file.as_of = size, number
         file.overwrites.clear()
         named = [i for i, each in enumerate(cache.names) if each.inode == inode and each.new]
-        del cache.names[: named[-1] + 1 if named else 0]
+        cache.settle(named[-1] + 1 if named else 0)

@@ -6,26 +6,31 @@ import asyncio
 import base64
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from harness.environments.preload import orders, power
 from harness.environments.preload.orders import NAME, OWN, Machine
-from harness.environments.protocol import DiskCall, LostPower, ProcessSpec
+from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.streams import stream
 
 MILLION = 10**6
+SYSTEM, SYSTEMS = "file-system", ("ext4", "xfs")
 
 
 class Preloading:
     """A part of an environment. The library, and the clocks of each host, are beside the data
     directories; nothing is loaded unless `preload` was called."""
 
+    options: Mapping[str, str] = {
+        SYSTEM: "what a loss of power leaves of a file that replaced another one without a sync: "
+        "its data as on ext4, or maybe nothing as on xfs [ext4]"
+    }
     nodes: tuple[str, ...]
     processes: dict[str, str]
-    seed: int
+    given: EnvironmentOptions
     _preloads = False
     _cuts = 0
 
@@ -66,6 +71,8 @@ class Preloading:
 
     def preload(self) -> None:
         orders.library()
+        if self.given.own.get(SYSTEM, "ext4") not in SYSTEMS:
+            raise UsageError(f"--env-option {SYSTEM}={self.given.own[SYSTEM]}: give ext4 or xfs")
         self._preloads = True
 
     async def install_library(self) -> None:
@@ -125,8 +132,9 @@ class Preloading:
             raise EnvironmentFailed(
                 f"it is not known what {process} has synced: {machine.data}/{OWN} can't be written"
             )
-        cache, files = power.seen(await machine.shell.run(power.looking(machine.data)))
-        rng = stream(self.seed, f"disk/{process}/{self._cuts}")
+        listed = await machine.shell.run(power.looking(machine.data))
+        cache, files = power.seen(listed, renames_write=self.given.own.get(SYSTEM) != "xfs")
+        rng = stream(self.given.seed, f"disk/{process}/{self._cuts}")
         loss = power.loss(machine.data, cache, files, rng)
         await machine.shell.run(loss.script)
         return loss

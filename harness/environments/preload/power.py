@@ -54,14 +54,14 @@ def looking(data: str) -> str:
     )
 
 
-def seen(output: str) -> tuple[Cache, dict[str, Listed]]:
+def seen(output: str, *, renames_write: bool = True) -> tuple[Cache, dict[str, Listed]]:
     """Return the cache and the files by name, from what `looking` prints."""
     lines, _, listing = output.partition("FILES\n")
     files = {}
     for *numbers, names in map(str.split, listing.splitlines()):
         for pair, name in zip(numbers, bytes.fromhex(names).split(b"\0")[:-1], strict=True):
             files[os.fsdecode(name).removeprefix("./")] = Listed(*map(int, pair.split(",")))
-    return journal.read(lines), files
+    return journal.read(lines, renames_write=renames_write), files
 
 
 def loss(data: str, cache: Cache, listed: Mapping[str, Listed], rng: random.Random) -> Loss:
@@ -69,7 +69,8 @@ def loss(data: str, cache: Cache, listed: Mapping[str, Listed], rng: random.Rand
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
     lost_bytes = lost_names = 0
     if cache.is_known:
-        for change in reversed(cache.names[_kept(len(cache.names), rng) :]):
+        cache.settle(_kept(len(cache.names), rng))
+        for change in reversed(cache.names):
             undone = _without(change, files)
             lines += undone
             lost_names += bool(undone)
@@ -99,7 +100,7 @@ def _word(name: str) -> str:
 
 def _without(change: Renaming, files: dict[str, Listed]) -> list[str]:
     """Take a change of names back, if it was made; return the commands."""
-    number, inode, old, new = change
+    number, inode, old, new, _ = change
     lines, freed = [], old
     if new is not None:
         if new not in files or files[new].inode != inode or old in files:

@@ -85,9 +85,9 @@ static void read_changed(clockid_t id, Time* now) {
 }
 
 REPLACES(int, clock_gettime, clockid_t id, Time* now) {
-  if (!is_changed(id)) return true_clock(id, now);
-  read_changed(id, now);
-  return 0;
+  int failed = true_clock(id, now);
+  if (!failed && is_changed(id)) read_changed(id, now);  // maybe just now
+  return failed;
 }
 
 REPLACES(int, gettimeofday, struct timeval* now, struct timezone* zone) {

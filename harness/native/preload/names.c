@@ -101,9 +101,10 @@ REPLACES(int, renameat, int from_folder, const char* from, int to_folder, const 
   struct stat file, lost;
   const char *old = data_name_at(from_folder, from, one), *new = data_name_at(to_folder, to, other);
   if (old && new && is_file_at(from_folder, from, &file)) {
-    int64_t number = next_number(), inode = file.st_ino;
-    if (is_file_at(to_folder, to, &lost)) keep(to_folder, to, number);
-    record('R', number, &inode, 1, old, new);
+    int64_t number = next_number();
+    bool replaces = is_file_at(to_folder, to, &lost);
+    if (replaces) keep(to_folder, to, number);
+    record('R', number, (int64_t[]){file.st_ino, replaces ? file.st_size : 0}, 2, old, new);
   }
   return syscall(SYS_renameat2, from_folder, from, to_folder, to, 0);
 }

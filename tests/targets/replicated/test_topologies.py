@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +14,7 @@ from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
-from tests.conftest import server
+from tests.conftest import require, server
 from tests.support import external_servers
 from tests.support.external_servers import addresses, ask
 from tests.test_runs import DURABLE, run
@@ -265,3 +266,37 @@ def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
 def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -> None:
     with pytest.raises(UsageError, match=r"--binary .*: give a path, or n1=PATH,n2=PATH"):
         run(nothing_left, binary=given, time_limit_s=1)
+
+
+def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
+    results, recorded = with_fault(
+        nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
+        binary=str(server("valkey-9.1")), options={"failover": "coordinated"},
+    )  # fmt: skip
+    assert len(set(primaries(recorded))) == 2
+    assert results.claims["set"].valid is True, results.why
+
+
+@pytest.mark.parametrize("balancer", ["role", "sentinels"])
+def test_clients_follow_a_failover_through_haproxy(nothing_left: Path, balancer: str) -> None:
+    require(shutil.which("haproxy") is not None, "haproxy is missing")
+    results, recorded = with_fault(
+        nothing_left, "kill", {"victim": "primary"}, 9, target="sentinel", time_limit_s=9,
+        options={**DURABLE, "balancer": balancer},
+    )  # fmt: skip
+    assert results.claims["coverage"].valid is True, results.claims["coverage"].why
+    served = [p.done.node for p in recorded.pairs if p.type == "ok"]
+    assert (served[0], served[-1]) == ("n1", primaries(recorded)[-1])
+    assert served[-1] != "n1"
+
+
+def test_clients_have_no_way_around_haproxy(nothing_left: Path) -> None:
+    require(shutil.which("haproxy") is not None, "haproxy is missing")
+    _, recorded = with_fault(
+        nothing_left, "kill", {"victim": "balancer"}, 4, target="sentinel", time_limit_s=4,
+        options={"balancer": "role"},
+    )  # fmt: skip
+    ((began, healed),) = recorded.events.faults()
+    meanwhile = [p for p in recorded.pairs if began.ended < p.invoke.time < healed.time - 10**8]
+    assert meanwhile
+    assert "ok" not in {p.type for p in meanwhile}

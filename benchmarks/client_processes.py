@@ -1,0 +1,78 @@
+"""Operations a second with clients in processes of their own, beside those in the harness' one.
+
+    python benchmarks/client_processes.py [--seconds 10] [--most PROCESSES]
+
+Where processors are few the server and the proxy take their share of them. So it also prints the
+processor time of the clients for an operation, and that of the harness while they work: if the
+first stays and the second is small, more processors give more operations.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import resource
+import tempfile
+from pathlib import Path
+
+from harness import campaign
+from harness.history.operations import Op
+from harness.results import Run
+from harness.running.events import Event, PhaseBegan
+from harness.spec import Spec
+
+CLIENTS_EACH = 25
+
+
+class Meter:
+    """Counts operations, and the processor time until the first one is written and of children."""
+
+    def __init__(self) -> None:
+        self.operations = 0
+        self.times: dict[str, tuple[float, float]] = {}
+
+    def __call__(self, event: Event) -> None:
+        if isinstance(event, PhaseBegan):
+            self.times[event.phase] = _spent()
+        elif isinstance(event, Op) and event.type == "ok" and "heal" not in self.times:
+            self.operations += 1
+            if "written" not in self.times:
+                self.times["written"] = _spent()
+
+
+def _spent() -> tuple[float, float]:
+    own, children = (
+        resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
+    )
+    return own.ru_utime + own.ru_stime, children.ru_utime + children.ru_stime
+
+
+def measure(processes: int | None, seconds: float) -> str:
+    spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
+                concurrency=CLIENTS_EACH * (processes or 1), client_processes=processes)  # fmt: skip
+    meter = Meter()
+    with tempfile.TemporaryDirectory() as folder:
+        campaign.execute(spec, Run(Path(folder) / "run"), listeners=[meter])
+    began, written, ended = (meter.times[name] for name in ("drive", "written", "heal"))
+    each_us = 1e6 / meter.operations
+    rate = f"{meter.operations / seconds:,.0f} a second"
+    if processes is None:
+        return f"in the harness: {rate}, {(ended[0] - began[0]) * each_us:.0f} µs each"
+    return (
+        f"{processes} processes: {rate}, {(ended[1] - began[1]) * each_us:.0f} µs each; the harness "
+        f"{(written[0] - began[0]) / seconds:.0%} of a processor, and "
+        f"{(ended[0] - written[0]) * each_us:.0f} µs each to merge"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=10)
+    parser.add_argument("--most", type=int, default=max(4, os.cpu_count() or 1))
+    given = parser.parse_args()
+    for processes in (None, *(1 << n for n in range(given.most.bit_length()))):
+        print(measure(processes, given.seconds), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,90 @@
+"""What the preloaded library costs: redis-benchmark against a server with it, and one without.
+
+    python benchmarks/preload.py [--rounds 15] [--requests 100000]
+
+Both servers run all the time, and are asked in alternation. Needs redis-benchmark on PATH.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+
+import redis
+
+from harness.binaries import find_server
+from harness.environments.ports import Ports
+from harness.environments.preload.orders import DATA, library
+
+# The command, how many are sent at once, and appendfsync.
+CASES = [("GET", 1, "everysec"), ("SET", 1, "everysec"), ("SET", 16, "everysec"),
+         ("SET", 1, "always")]  # fmt: skip
+
+
+@contextlib.contextmanager
+def server(*, preloaded: bool) -> Iterator[redis.Redis]:
+    with tempfile.TemporaryDirectory() as folder, contextlib.closing(Ports()) as ports:
+        port = ports.take()
+        env = {DATA: folder, "LD_PRELOAD": str(library())} if preloaded else {}
+        argv = [str(find_server("redis")), "--port", str(port), "--bind", "127.0.0.1", "--save", "",
+                "--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]  # fmt: skip
+        with subprocess.Popen(
+            argv, cwd=folder, env=os.environ | env, stdout=subprocess.DEVNULL
+        ) as process:
+            try:
+                client = redis.Redis("127.0.0.1", port)
+                while process.poll() is None:
+                    with contextlib.suppress(redis.ConnectionError):
+                        client.ping()
+                        break
+                    time.sleep(0.05)
+                yield client
+            finally:
+                process.kill()
+
+
+def measure(client: redis.Redis, case: tuple[str, int, str], requests: int) -> tuple[float, float]:
+    """Return requests a second, and the server's processor time for all."""
+
+    def spent() -> float:
+        info = client.info("cpu")
+        return float(info["used_cpu_sys"] + info["used_cpu_user"])
+
+    command, together, appendfsync = case
+    client.config_set("appendfsync", appendfsync)
+    port, before = client.connection_pool.connection_kwargs["port"], spent()
+    argv = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(port), "-t", command, "--csv",
+            "-n", str(requests * min(together, 4)), "-P", str(together)]  # fmt: skip
+    said = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+    return float(said.splitlines()[-1].split(",")[1].strip('"')), spent() - before
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--requests", type=int, default=100_000)
+    given = parser.parse_args()
+    print("medians of with : without the library")
+    with server(preloaded=False) as plain, server(preloaded=True) as loaded:
+        for case in CASES:
+            rates, times = [], []
+            for turn in range(given.rounds):
+                order = (plain, loaded) if turn % 2 else (loaded, plain)
+                found = {id(each): measure(each, case, given.requests) for each in order}
+                rates.append(found[id(loaded)][0] / found[id(plain)][0])
+                times.append(found[id(loaded)][1] / found[id(plain)][1])
+            print(
+                "{} by {}, appendfsync {}:".format(*case),
+                f"requests a second {statistics.median(rates):.3f},",
+                f"processor time {statistics.median(times):.3f}",
+            )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Tests of the preloaded library, and of what undoes its journal."""

@@ -1,0 +1,61 @@
+"""A data directory with the library, and programs that run on it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.environments.preload import orders, power
+from harness.environments.preload.orders import OWN, Counters, Machine
+from harness.environments.shell import LocalShell
+
+
+class Nothing(random.Random):
+    """Keeps nothing that is not synced."""
+
+    def choice(self, seq):
+        return seq[0]
+
+
+class Bench:
+    def __init__(self, folder: Path) -> None:
+        self.data = folder
+        folder.mkdir()
+        self.machine = Machine(shell=LocalShell(), library=str(orders.library()), data=str(folder))
+        self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
+
+    def order(self, order: str = "tell", value: int = 0) -> Counters:
+        return asyncio.run(self.machine.order(order, value))
+
+    def run(self, *argv: str) -> str:
+        done = subprocess.run(argv, env=self.env, cwd=self.data, capture_output=True, text=True,
+                              check=False, timeout=60)  # fmt: skip
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def python(self, code: str) -> str:
+        return self.run(sys.executable, "-I", "-S", "-c", f"import os, time\n{code}")
+
+    def cut(self, rng: random.Random | None = None, *, ext4: bool = False) -> dict[str, bytes]:
+        """Cut the power; return the files that are left."""
+        shell, data = LocalShell(), str(self.data)
+        cache, files = power.seen(asyncio.run(shell.run(power.looking(data))), renames_write=ext4)
+        asyncio.run(shell.run(power.loss(data, cache, files, rng or Nothing()).script))
+        return self.files()
+
+    def files(self) -> dict[str, bytes]:
+        found = {str(p.relative_to(self.data)): p for p in self.data.rglob("*") if p.is_file()}
+        return {name: p.read_bytes() for name, p in found.items() if not name.startswith(OWN)}
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Bench:
+    if sys.platform != "linux":
+        pytest.skip("the library is for Linux")
+    return Bench(tmp_path / "a disk")

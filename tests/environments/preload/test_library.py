@@ -1,0 +1,151 @@
+"""What the library does to disks and clocks, with glibc and musl, and who is refused."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.binaries import find_server
+from tests.conftest import require
+from tests.environments.conftest import harness
+from tests.environments.preload.conftest import Bench
+
+HOUR_NS = 3600 * 10**9
+PROGRAM = r"""
+#include <errno.h>
+#include <stdio.h>
+#include <time.h>
+#include <unistd.h>
+int main(void) {
+  char got[100];
+  FILE* old = fopen("old", "r");
+  size_t read = fread(got, 1, sizeof got, old);
+  printf("%zu %d %ld ", read, ferror(old) != 0, (long)time(NULL));
+  FILE* file = fopen("new", "w");
+  printf("%zu\n", fwrite("synced", 1, 6, file));
+  fflush(file);
+  fsync(fileno(file));
+  fputs(" and more", file);
+  fclose(file);
+  return rename("new", "old");
+}
+"""
+
+
+@pytest.fixture(params=["cc", "musl-gcc"])
+def program(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    require(shutil.which(request.param) is not None, f"{request.param} is missing")
+    argv = [request.param, "-xc", "-", "-o", str(tmp_path / "program")]
+    subprocess.run(argv, input=PROGRAM, text=True, check=True)
+    return argv[-1]
+
+
+def test_one_library_serves_glibc_and_musl(bench: Bench, program: str) -> None:
+    (bench.data / "old").write_bytes(b"x" * 50)
+    bench.order("jump", 24 * HOUR_NS)
+    read, error, now, written = map(int, bench.run(program).split())
+    assert (read, error, written) == (50, 0, 6)
+    assert abs(now - 86_400 - time.time_ns() / 1e9) < 60
+    assert bench.files() == {"old": b"synced and more"}
+    assert bench.cut() == {"old": b"x" * 50, "new": b"synced"}
+    bench.order("read", 500_001)
+    bench.order("write", 1)
+    read, error, _, written = map(int, bench.run(program).split())
+    assert (read, error, written) == (0, 1, 0)
+    assert bench.order().failed_writes
+    assert bench.order().failed_reads == 1
+
+
+def test_a_full_disk_takes_what_needs_no_room(bench: Bench) -> None:
+    (bench.data / "f").write_bytes(b"abc")
+    bench.order("write", 1)
+    code = """
+fd = os.open('f', os.O_RDWR)
+os.write(fd, b'xy')
+for grows in (lambda: os.write(fd, b'zz'), lambda: os.pwrite(fd, b'z', 3), lambda: os.writev(fd, [b'z', b'z'])):
+    try:
+        grows()
+    except OSError as e:
+        print(e.strerror)
+"""  # noqa: E501
+    assert bench.python(code) == "No space left on device\n" * 3
+    assert bench.files() == {"f": b"xyc"}
+
+
+def test_a_sync_that_stalls_ends_with_the_fault(bench: Bench) -> None:
+    bench.order("slow", 600_000)
+    argv = [sys.executable, "-c", "import os; os.fsync(os.open('f', os.O_RDWR | os.O_CREAT))"]
+    with subprocess.Popen(argv, env=bench.env, cwd=bench.data) as process:
+        while not bench.order().syncs:
+            time.sleep(0.05)
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(0.3)
+        bench.order("slow", 0)
+        assert process.wait(30) == 0
+
+
+def ahead(bench: Bench) -> tuple[float, float]:
+    """Return by how many seconds the clocks of a process are, at least."""
+    wall, monotonic = json.loads(bench.python("print([time.time(), time.monotonic()])"))
+    return wall - time.time_ns() / 1e9, monotonic - time.monotonic()
+
+
+def test_the_wall_clock_jumps_alone_and_both_drift(bench: Bench) -> None:
+    bench.order("jump", -HOUR_NS)
+    assert ahead(bench) == (pytest.approx(-3600, abs=30), pytest.approx(0, abs=30))
+    bench.order("drift", 10**10)
+    time.sleep(0.1)
+    told = bench.order("drift", 0)
+    assert told.monotonic_ns > 1000 * 10**9
+    assert told.wall_ns == told.monotonic_ns - HOUR_NS
+    assert ahead(bench) == pytest.approx((told.wall_ns / 1e9, told.monotonic_ns / 1e9), abs=30)
+    assert bench.order("calm")[-2:] == (0, told.monotonic_ns)
+    # Each would take for ever if its deadline were taken for true time.
+    bench.python("import threading\ntime.sleep(0.01)\nthreading.Event().wait(0.01)")
+
+
+def test_a_monotonic_clock_never_goes_back(bench: Bench) -> None:
+    code = """
+import os, time
+print(flush=True)
+last, back = 0, 0
+while not os.path.exists('end'):
+    for _ in range(1000):
+        now = time.monotonic_ns()
+        back, last = back + (now < last), now
+print(back)
+"""
+    argv = [sys.executable, "-c", code]
+    with subprocess.Popen(argv, env=bench.env, cwd=bench.data, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        for ppm in (-999_999, 900_000, 0) * 10:
+            bench.order("drift", ppm)
+        (bench.data / "end").touch()
+        assert process.stdout.read() == b"0\n"
+
+
+@pytest.mark.real
+def test_a_server_that_does_not_load_it_is_refused_before_the_run(tmp_path: Path) -> None:
+    command = f"env -u LD_PRELOAD {find_server('redis')} --port {{port}} --bind {{host}}"
+    ran = harness(tmp_path, "--command", command, "--nodes", "1", "--nemesis", "power")
+    assert ran.code == 254
+    assert "n1 does not use the library" in ran.complaints()[0]
+    assert not list(tmp_path.glob("*/*/history.jsonl"))
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("appendfsync", "code"), [("always", 0), ("everysec", 1)])
+def test_redis_keeps_what_it_syncs(tmp_path: Path, appendfsync: str, code: int) -> None:
+    folder = tmp_path / "a folder: with more"
+    folder.mkdir()
+    ran = harness(folder, "--workload", "set", "--nemesis", "rewrite,power-all", "--option",
+                  "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "8",
+                  "--seed", "1")  # fmt: skip
+    assert ran.code == code, ran.out + ran.err
+    assert ("promised under power-all: with appendfsync always" in ran.out) == bool(code)

@@ -1,0 +1,88 @@
+"""Packets between two namespaces are delayed, throttled, repeated and reordered without netem."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from harness.environments import firewall, shaping
+from harness.environments.firewall import Endpoint
+from harness.environments.shaping import Delay
+from tests.environments.test_firewall import N1, N2, Pair, pair  # noqa: F401
+
+pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
+# Prints the number of each datagram that comes, and how long it took.
+RECEIVER = """
+import json, socket, sys, time
+own = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+own.bind(("::", 7000))
+own.settimeout(20)
+print(flush=True)
+got = []
+try:
+    while True:
+        number, sent = own.recv(2000).split()
+        got.append((int(number), time.monotonic() - float(sent)))
+        own.settimeout(1.5)
+except TimeoutError:
+    print(json.dumps(got))
+"""
+SENDER = """
+import socket, sys, time
+own = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
+for number in range(50):
+    own.sendto(f"{number} {time.monotonic()}".encode().ljust(1000), (sys.argv[1], 7000))
+"""
+
+
+def through(pair: Pair, delay: Delay, address: str = "10.9.0.2") -> list[list]:  # noqa: F811
+    def python(which: int, *more: str) -> list[str]:
+        return ["ip", "netns", "exec", pair.names[which], sys.executable, "-c", *more]
+
+    before = pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2")
+    assert pair.reaches(0, address) or pair.reaches(0, address)  # so that neighbours are known
+    pair.run(0, shaping.line_script("harness_t", sys.executable, [delay]))
+    try:
+        with subprocess.Popen(python(1, RECEIVER), stdout=subprocess.PIPE) as receiver:
+            receiver.stdout.readline()
+            subprocess.run(python(0, SENDER, address), check=True)
+            got = json.loads(receiver.stdout.read())
+    finally:
+        counted = json.loads(pair.run(0, shaping.line_script("harness_t", sys.executable, [])))
+    assert counted[0] > 0
+    assert pair.run(0, "ip rule; ip -6 rule; ip -o link | cut -d: -f2") == before
+    return got
+
+
+@pytest.mark.parametrize("address", N2.addresses)
+def test_packets_are_late_and_in_order(pair: Pair, address: str) -> None:  # noqa: F811
+    got = through(pair, Delay(sink=N2, delay_ms=300, jitter_ms=100), address)
+    assert [number for number, _ in got] == list(range(50))
+    assert min(took for _, took in got) >= 0.2
+
+
+def test_a_throttled_line_takes_its_time(pair: Pair) -> None:  # noqa: F811
+    got = through(pair, Delay(sink=N2, bytes_per_s=50_000))
+    assert len(got) == 50
+    assert got[-1][1] >= 0.5
+
+
+def test_packets_come_twice_and_out_of_order(pair: Pair) -> None:  # noqa: F811
+    numbers = [number for number, _ in through(pair, Delay(sink=N2, garbled=0.5))]
+    assert set(numbers) == set(range(50))
+    assert len(numbers) > 50
+    assert list(dict.fromkeys(numbers)) != list(range(50))
+
+
+def test_connections_of_a_process_are_told_from_others_of_its_host() -> None:
+    def line(near: int, far: int, state: str = "01", address: str = "0200090A") -> str:
+        return f"0: 0100090A:{near:04X} {address}:{far:04X} {state} 0:0\n"
+
+    listed = line(7000, 7101) + line(7001, 7100) + line(22, 50000) + line(7000, 7201)
+    listed += line(7000, 7102, "06") + line(7000, 7103, address="0000000000000000FFFF00000200090A")
+    own = Endpoint(addresses=N1.addresses, listens=(7000,), dials=(7001, 7099))
+    other = Endpoint(addresses=("10.9.0.2",), listens=(7100,), dials=(7101, 7199))
+    assert firewall.connections(listed, own, other) == [(7000, 7101), (7001, 7100), (7000, 7103)]

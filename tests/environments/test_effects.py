@@ -1,0 +1,165 @@
+"""The table of faults by environment, in docs/faults.md: each tick has a measured effect.
+
+All faults of a target follow each other in one run; one that had no effect there gets runs of its
+own. Where servers run already, they are a primary of Redis with two replicas.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from harness.binaries import find_server
+from harness.cli.list_ import places
+from harness.environments.docker import image
+from harness.environments.files_needed import server_files
+from harness.environments.preload.orders import library
+from harness.nemesis import catalogue
+from tests.conftest import MACHINE
+from tests.environments.conftest import harness
+from tests.environments.test_external import servers  # noqa: F401
+from tests.environments.test_ssh import services  # noqa: F401
+from tests.support.dockerd import Engine
+
+pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE), pytest.mark.timeout(1800)]
+DURABLE = ("--option", "appendonly=yes", "--option", "appendfsync=always")
+STARTED = {
+    "redis": ("--target", "redis", *DURABLE),
+    "cluster": ("--target", "cluster", *DURABLE),
+    "memorydb": ("--target", "memorydb", "--option", "snapshots=200"),
+}
+# Those that need more than three nodes, or shards, or another fault beside them.
+SHARDS = ("--nodes", "4", "--option", "shards=2")
+MORE = {"partition-ring": ("--nodes", "5"), "move-slots": SHARDS, "move-and-kill": SHARDS}
+THREE_HOSTS = {"partition-ring": None, **dict.fromkeys(("move-slots", "move-and-kill"), SHARDS[2:])}
+BESIDE = {"ambush": "ambush,failover"}
+OF_MACHINES = ("power", "slow-disk", "full-disk", "clock-jump", "slow", "garble", "half-open")
+EACH_S = 2.0
+
+
+@dataclass
+class Place:
+    name: str
+    options: Sequence[str]
+    targets: dict[str, Sequence[str]] = field(default_factory=lambda: STARTED)
+    prefix: Sequence[str] = ()
+    env: dict[str, str] | None = None
+
+    def effective(self, folder: Path, *options: str) -> set[str]:
+        ran = harness(folder, *self.options, *options, "--rate", "100", prefix=self.prefix,
+                      env=self.env, timeout=600)  # fmt: skip
+        assert ran.results, ran.out + ran.err
+        return {
+            kind for kind, its in ran.results["tested"]["faults"].items() if its.get("effective")
+        }
+
+
+def preloaded(engine: Engine, project: str) -> None:
+    """Start containers as compose does with the lines that the harness asks for."""
+    binary = find_server("redis")
+    server = [str(binary), "--protected-mode", "no", "--dir", "/data", "--appendonly", "yes",
+              "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
+              "--enable-debug-command", "yes"]  # fmt: skip
+    follows = [*server, "--replicaof", "a", "6379"]
+    engine.compose(
+        image.ensure(engine.client(), server_files(binary)), project,
+        {"a": server, "b": follows, "c": follows},
+        volumes=[f"{library()}:/libharness-preload.so:ro", "/data"],
+        environment={"LD_PRELOAD": "/libharness-preload.so", "HARNESS_DATA": "/data"},
+    )  # fmt: skip
+    time.sleep(2)
+
+
+def place_of(name: str, request: pytest.FixtureRequest) -> Place:
+    fixture, running = request.getfixturevalue, {"redis": ("--target", "redis")}
+    if name == "simulated":
+        return Place(name, ("--env", name), {"memorydb": STARTED["memorydb"]})
+    if name == "external":
+        return Place(name, ("--nodes", fixture("servers").nodes), running)
+    if name == "ssh":
+        return Place(name, ("--env", name, *fixture("ssh").options))
+    if name == "ssh-service":
+        fixture("services")
+        return Place(name, ("--env", "ssh", *fixture("ssh").options, "--service", "redis"), running)
+    if name == "netns":
+        fixture("namespaces")
+    if not name.startswith("docker"):
+        return Place(name, ("--env", name))
+    engine = fixture("engine")
+    if name == "docker":
+        return Place(name, ("--env", name), STARTED, engine.prefix, engine.env)
+    preloaded(engine, "effects")
+    options = ("--env", "docker", "--compose-project", "effects")
+    return Place(name, options, running, engine.prefix, engine.env)
+
+
+def listed(place: Place) -> dict[str, str]:
+    """Return the faults that have a tick for an environment, each with a target that has it."""
+    found, _ = places()
+    able = {}
+    for name in reversed(place.targets):
+        for target, env in found[name]:
+            faults = catalogue.every() if env.name == place.name else ()
+            able |= {fault.name: name for fault in faults if fault.available(target, env) is None}
+    return able
+
+
+def without_effect(place: Place, faults: dict[str, str], folder: Path) -> list[str]:
+    more = MORE if place.name in ("simulated", "local", "netns", "docker") else THREE_HOSTS
+    left = {name: its for name, its in faults.items() if more.get(name, ()) is not None}
+    for target, options in place.targets.items():
+        names = [n for n, its in left.items() if its == target and n not in {*more, *BESIDE}]
+        plan = [{"at_s": 1 + EACH_S * i, "fault": name, "until_s": EACH_S * (i + 1)}
+                for i, name in enumerate(names)]  # fmt: skip
+        if plan:
+            (folder / "plan.json").write_text(json.dumps(plan))
+            limit = ("--time-limit", str(EACH_S * len(plan) + 2), "--seed", "1")
+            for name in place.effective(folder, *options, "--plan", "plan.json", *limit):
+                del left[name]
+    for seed in ("1", "2", "3"):
+        for name, target in list(left.items()):
+            needs = more.get(name, ()) if target != "cluster" else ()
+            options = (*place.targets[target], *needs, "--nemesis", BESIDE.get(name, name))
+            if name in place.effective(folder, *options, "--time-limit", "10", "--seed", seed):
+                del left[name]
+    return list(left)
+
+
+@pytest.mark.parametrize("name", ["local", "netns", "docker", "docker-attached", "ssh"])
+def test_disks_clocks_and_packets_have_an_effect(name: str, request, tmp_path: Path) -> None:
+    place = place_of(name, request)
+    faults = {fault: its for fault, its in listed(place).items() if fault in OF_MACHINES}
+    assert faults.keys() >= {*OF_MACHINES} - ({"garble"} if name == "local" else set())
+    assert without_effect(place, faults, tmp_path) == []
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "name",
+    ["simulated", "local", "netns", "docker", "ssh", "docker-attached", "ssh-service", "external"],
+)
+def test_each_fault_that_is_listed_has_an_effect(name: str, request, tmp_path: Path) -> None:
+    place = place_of(name, request)
+    faults = listed(place)
+    print(f"{name}: {', '.join(faults)}")
+    assert without_effect(place, faults, tmp_path) == []
+
+
+def test_containers_without_the_library_are_told_how_to_get_it(
+    engine: Engine, tmp_path: Path
+) -> None:
+    binary = find_server("redis")
+    server = [str(binary), "--protected-mode", "no", "--dir", "/tmp"]
+    engine.compose(image.ensure(engine.client(), server_files(binary)), "plain", {"cache": server})
+    time.sleep(1)
+    ran = harness(tmp_path, "--env", "docker", "--compose-project", "plain", "--nemesis", "power",
+                  prefix=engine.prefix, env=engine.env)  # fmt: skip
+    assert ran.code == 254
+    (line,) = ran.complaints()
+    assert f'service cache, and start it again: `volumes: ["{library()}:/libharness' in line
+    assert "`environment: {LD_PRELOAD: /libharness-preload.so, HARNESS_DATA: /data}`" in line

@@ -1,0 +1,100 @@
+"""SIGKILL of the harness while a fault of disks, clocks or packets lasts: all is taken back."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from harness.environments.docker.preloaded import machine_of
+from tests.conftest import MACHINE
+from tests.environments.test_effects import DURABLE, preloaded
+from tests.environments.test_killed import GONE_S, Case
+from tests.environments.test_ssh import settled, state
+from tests.support.dockerd import Engine
+from tests.support.hosts import SshHosts
+from tests.support.leftovers import differences, snapshot
+
+pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
+IN_NAMESPACES = ("slow", "throttle", "garble", "half-open")
+HERE = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full-disk",
+        "unreadable-disk", "clock-jump", "clock-drift", "clock-freeze", "rewrite", "resync",
+        "move-replica")  # fmt: skip
+
+
+def kill_during(case: Case, faults: Sequence[str], folder: Path, later_s: float = 0.5) -> None:
+    """Kill a run some time after its last fault has begun to be injected; wait until all is as it
+    was."""
+    before, seen = case.see(), set(folder.glob("*/2*/history.jsonl"))
+    plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]
+    (folder / "plan.json").write_text(json.dumps(plan))
+    argv = [*case.prefix, sys.executable, "-m", "harness", "run", *case.options, "--plan",
+            str(folder / "plan.json"), "--time-limit", "100", "--rate", "100", "--results",
+            str(folder)]  # fmt: skip
+    with subprocess.Popen(argv, start_new_session=True, env={**os.environ, **case.env}) as process:
+        try:
+            while not any(
+                f"start-{faults[-1]}".encode() in history.read_bytes()
+                for history in set(folder.glob("*/2*/history.jsonl")) - seen
+            ):
+                assert process.poll() is None
+                time.sleep(0.05)
+            time.sleep(later_s)
+        finally:
+            process.kill()
+    began = time.monotonic()
+    while found := differences(before, case.see()):
+        assert time.monotonic() - began < GONE_S, found
+        time.sleep(0.2)
+
+
+def case_of(fault: str, folder: Path) -> Case:
+    options = ["--target", "cluster" if fault == "move-replica" else "redis", *DURABLE]
+    options += ["--env", "netns" if fault in IN_NAMESPACES else "local"]
+    return Case(options, lambda: snapshot(folders=[folder]))
+
+
+@pytest.mark.usefixtures("namespaces")
+@pytest.mark.parametrize("fault", ["garble", "clock-freeze"])
+def test_nothing_is_left(fault: str, tmp_path: Path) -> None:
+    kill_during(case_of(fault, tmp_path), [fault], tmp_path)
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("namespaces")
+@pytest.mark.parametrize("fault", [*HERE, *IN_NAMESPACES])
+def test_nothing_is_left_10_times(fault: str, tmp_path: Path) -> None:
+    moments = random.Random(fault)
+    for _ in range(10):
+        kill_during(case_of(fault, tmp_path), [fault], tmp_path, moments.random())
+
+
+def test_containers_get_their_disks_clocks_and_links_back(engine: Engine, tmp_path: Path) -> None:
+    preloaded(engine, "killed-in-faults")
+    client = engine.client()
+
+    def see() -> dict[str, object]:
+        found = snapshot(client=client, folders=[tmp_path])
+        for container in client.containers.list():
+            machine = machine_of(container)
+            settings = Path(machine.data, ".harness", "disk").read_bytes()[:32]
+            found[container.name] = settings, asyncio.run(machine.order()).wall_ns
+        return found
+
+    options = ["--env", "docker", "--compose-project", "killed-in-faults"]
+    faults = ["clock-jump", "clock-drift", "slow-disk", "garble", "half-open"]
+    kill_during(Case(options, see, engine.prefix, engine.env), faults, tmp_path)
+
+
+def test_hosts_lose_the_delay_line_and_the_library(ssh: SshHosts, tmp_path: Path) -> None:
+    settled(ssh)
+    case = Case(["--env", "ssh", *ssh.options, *DURABLE], lambda: state(ssh))
+    kill_during(case, ["clock-jump", "stalled-disk", "slow", "half-open"], tmp_path)

@@ -1,0 +1,83 @@
+"""Clients in several processes make one history, which is judged as any other."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.errors import UsageError
+from harness.history.files import read_history
+from harness.running.assembly import assemble
+from harness.running.client_processes import KEYS_APART
+from harness.spec import Spec
+from tests.environments.conftest import harness
+from tests.support.leftovers import differences, snapshot
+
+THREE = ("--client-processes", "3", "--concurrency", "16", "--seed", "1")
+WORKLOADS = ["register", "set", "counter", "bank", "lock", "list-append", "rw-register"]
+
+
+def of_clients(folder: Path) -> list:
+    return [op for op in read_history(folder / "history.jsonl")[0] if isinstance(op.process, int)]
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str) -> None:
+    ran = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--nemesis", "failover",
+                  "--time-limit", "5", "--interval", "2", *THREE)  # fmt: skip
+    assert ran.code == 0, ran.out + ran.err
+    operations = of_clients(ran.folder)
+    assert {op.process % 16 for op in operations} == set(range(16))
+    assert {op.value[0] % 10**9 // KEYS_APART for op in operations} == {0, 1, 2}
+    assert len({op.node for op in operations if op.type == "ok"}) > 1
+    assert not list(ran.folder.glob("clients-*"))
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("target", "faults"), [("redis", "partition,failover"), ("cluster", "partition-primary")]
+)
+def test_lost_writes_are_found(tmp_path: Path, target: str, faults: str) -> None:
+    ran = harness(tmp_path, "--target", target, "--workload", "set", "--nemesis", faults,
+                  "--time-limit", "15", *THREE)  # fmt: skip
+    assert ran.results["claims"]["set"]["valid"] is False, ran.out + ran.err
+
+
+@pytest.mark.real
+@pytest.mark.xdist_group("machine")
+@pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
+def test_they_end_with_the_harness(tmp_path: Path, ending: signal.Signals) -> None:
+    before = snapshot(folders=[tmp_path])
+    argv = [sys.executable, "-m", "harness", "run", *THREE, "--results", str(tmp_path)]
+    with subprocess.Popen(argv, start_new_session=True, env=os.environ) as process:
+        while not any(file.stat().st_size for file in tmp_path.glob("*/*/clients-3.jsonl")):
+            assert process.poll() is None
+            time.sleep(0.1)
+        process.send_signal(ending)
+    deadline = time.monotonic() + 30
+    while found := differences(before, snapshot(folders=[tmp_path])):
+        assert time.monotonic() < deadline, found
+        time.sleep(0.2)
+    if ending == signal.SIGINT:
+        assert process.returncode == 130
+        assert len(of_clients(next(tmp_path.glob("*/2*")))) > 10
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ({"environment": "simulated", "target": "memorydb"}, "a simulation is one process"),
+        ({"workload": "queue"}, "the clients of queue share what they know"),
+        ({"concurrency": 1}, "between 1 and --concurrency"),
+    ],
+)
+def test_what_can_not_be_divided_is_refused(tmp_path: Path, fields: dict, said: str) -> None:
+    with pytest.raises(UsageError, match=said):
+        assemble(Spec(client_processes=2, **fields), tmp_path)
