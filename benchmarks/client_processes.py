@@ -49,7 +49,8 @@ def _spent() -> tuple[float, float]:
 
 def measure(processes: int | None, seconds: float) -> str:
     spec = Spec(workload="counter", nodes=1, rate=0, time_limit_s=seconds,
-                concurrency=CLIENTS_EACH * (processes or 1), client_processes=processes)  # fmt: skip
+                concurrency=CLIENTS_EACH * (processes or 1),
+                client_processes=processes)  # fmt: skip
     meter = Meter()
     with tempfile.TemporaryDirectory() as folder:
         campaign.execute(spec, Run(Path(folder) / "run"), listeners=[meter])
@@ -59,8 +60,8 @@ def measure(processes: int | None, seconds: float) -> str:
     if processes is None:
         return f"in the harness: {rate}, {(ended[0] - began[0]) * each_us:.0f} µs each"
     return (
-        f"{processes} processes: {rate}, {(ended[1] - began[1]) * each_us:.0f} µs each; the harness "
-        f"{(written[0] - began[0]) / seconds:.0%} of a processor, and "
+        f"{processes} processes: {rate}, {(ended[1] - began[1]) * each_us:.0f} µs each; the "
+        f"harness {(written[0] - began[0]) / seconds:.0%} of a processor, and "
         f"{(ended[0] - written[0]) * each_us:.0f} µs each to merge"
     )
 

@@ -514,6 +514,7 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "was": lambda value: f"it was {value} until then",
     "moves": lambda count: counted(count, "move"),
     "taken_back": lambda count: f"{count} of them taken back" if count else "",
+    "goes_on": lambda _: "the last one went on",
     "joined": lambda shard: f"it joined {shard} again",
     "version": lambda version: f"now {version}",
     "probe": lambda said: f"probe {said}" if said else "its probe succeeded",

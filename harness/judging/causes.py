@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.claims.loss import RESTARTS
 from harness.checkers.claims.promotions import SEEN_LATE_NS, Promotions
 from harness.history.events import Event, FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
@@ -19,7 +20,6 @@ ENDS: Final = frozenset(
     {"kill", "restart", "power", "power-all", "cut-and-kill", "split-and-kill", "pause-and-kill",
      "move-and-kill", "wipe", "wipe-behind", "damage", "upgrade", "unreadable-disk"}
 )  # fmt: skip
-RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LASTING: Final = frozenset(
     {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush",
      "throttle", "garble", "half-open", "stalled-disk", "full-disk", "failing-sync", "clock-freeze",

@@ -175,4 +175,6 @@ class Moving:
         # Slots that move one by one have changed their owners long before the last one arrives.
         begun = self._begun and shard is not None and shard.serves(self._next.first)
         measured = {"moves": self._moves, "taken_back": self._taken_back}
+        if self._begun and not self._system.env.simulated:  # there a move takes no second
+            measured["goes_on"] = True
         return Effect(self._moves > 0 or begun, measured)

@@ -78,6 +78,7 @@ class Primaries:
     async def _ask_roles(self, now: int) -> None:
         # In a simulation more requests would make another run of the same seed.
         if not self._env.simulated and isinstance(self._target, TellsRoles):
+            self.see()  # servers also elect while nothing is written to the history
             for each in await self._target.roles():
                 if each != self._said.get(each.node):
                     self._said[each.node] = each
@@ -85,6 +86,8 @@ class Primaries:
 
     def events(self) -> Iterator[What]:
         """Yield all that was seen, in lines of the history."""
+        if not self._env.simulated:
+            self.see()
         for start in range(0, len(self._changes), CHANGES_A_LINE):
             yield PrimariesSeen(changes=self._changes[start : start + CHANGES_A_LINE])
         for start in range(0, len(self._roles), CHANGES_A_LINE):

@@ -94,7 +94,8 @@ def volatile(run: RunContext) -> str | None:
     """Return why the target may lose data when its processes are killed, if faults do that."""
     target = run.target
     ends = any(fault.traits.ends_processes for fault in run.faults)
-    return target.volatile if ends and isinstance(target, Volatile) else None
+    synced = run.concern is not None and run.concern.local  # clients wait until the disk has it
+    return target.volatile if ends and not synced and isinstance(target, Volatile) else None
 
 
 def _compares(run: RunContext) -> bool:

@@ -98,7 +98,9 @@ def _window(o: _Options, size: int) -> slice:
 
 def _number(call: Call, word: bytes | None) -> float:
     """Parse like C's strtod: None or an empty text is 0, and a NUL ends the text."""
-    if word == b"" and call.version.since(valkey=(9, 1)):
+    if word is not None and word[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
+        raise Error(NO_SCORE)
+    if word is not None and b"\0" in word and call.version.since((8, 8)):
         raise Error(NO_SCORE)
     text = (word or b"").partition(b"\0")[0].lstrip()
     return floating(text, NO_SCORE) if text else 0.0

@@ -15,6 +15,7 @@ from harness.history.events import Primaries
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 
+RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LATE_NS: Final = 100_000_000  # by so much a history may name a new primary too late
 
 
@@ -22,7 +23,8 @@ class Loss(msgspec.Struct, kw_only=True):
     """Writes that a node acknowledged in one of its terms as the primary, or after it, and that are
     gone. `seconds`: from the acknowledgement of the oldest to the first one that the successor
     gave, or to that of the newest, if it came later; without a successor it may be longer. A node
-    that restarts, and keeps what it acknowledges then, is its own successor."""
+    that restarts, and keeps what it acknowledges then, is its own successor: how long it was off
+    is no loss, so the time ends with the newest."""
 
     writes: int
     node: str | None
@@ -72,6 +74,8 @@ class LossInSeconds:
         )
         lost = f"{stayed.count(False)} of {len(writes)} acknowledged writes are lost"
         why = f"{lost}: {span} passed from the first of them until the next primary wrote"
+        if worst.successor == worst.node:
+            why = f"{lost}: those of {span} before a restart"
         valid: Valid = False
         if self._most_s is not None:
             if worst.seconds > self._most_s or not self._most_s:
@@ -118,6 +122,11 @@ class _Terms:
             self._by_node.setdefault(_node(p), []).append(p)
             if there:
                 self._stayed.setdefault(_node(p), []).append(p)
+        self._restarts: dict[str | None, list[int]] = {}  # when faults had ended a node
+        for began, _ in recorded.events.faults():
+            if began.ended is not None and began.what.fault in RESTARTS:
+                for node in began.what.did.get("nodes") or [began.what.did.get("node")]:
+                    self._restarts.setdefault(node, []).append(began.ended)
         self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: since when, which node
         for event in recorded.events.of(Primaries):
             for since, shard, node in event.what.changes:
@@ -131,7 +140,9 @@ class _Terms:
             shard, term = self._term(p)
             successor = self._successor(p, shard, term)
             first = None if successor is None else successor.invoke.index
-            found.setdefault((shard, term, first), ([], successor))[0].append(p)
+            own = successor is not None and _node(successor) == _node(p)
+            life = bisect_left(self._restarts.get(_node(p), []), _acknowledged(p)) if own else 0
+            found.setdefault((shard, term, first, life), ([], successor))[0].append(p)
         yield from found.values()
 
     def _term(self, p: Pair) -> tuple[str, int]:
@@ -173,7 +184,7 @@ def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings) -> 
     until = end
     if successor is not None:
         first = _acknowledged(successor)
-        until = max(end, first)
+        until = end if _node(successor) == _node(oldest) else max(end, first)
         involved[id(successor)] = successor, "the first of the next primary"
         told += f"; {_node(successor)} acknowledged its first at {seconds(first)}"
     findings.add("periods of writes are lost", told, involved.values(), lost)

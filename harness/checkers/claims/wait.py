@@ -34,7 +34,8 @@ class KeptByReplicas:
     def _breaks(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
         for began, healed in recorded.events.faults():
             if began.happened and began.what.fault in self._moving:
-                yield began.index, OPEN if healed is None else healed.index
+                goes_on = healed is not None and healed.what.effect.get("goes_on")
+                yield began.index, OPEN if healed is None or goes_on else healed.index
             elif began.happened and began.what.fault in self._ending:
                 yield began.index, began.index
 

@@ -70,10 +70,11 @@ def test_every_term_has_its_own_loss() -> None:
 
 
 def test_a_node_that_restarts_is_its_own_successor() -> None:
-    """Also if another one takes over much later."""
-    writes: list[Written] = [(1, "n1", 100), (2, "n1", 200), (3, "n1", 900), (4, "n2", 60_100)]
+    """Also if another one takes over much later. How long it was off is no loss."""
+    writes: list[Written] = [(1, "n1", 100), (2, "n1", 200), (5, "n1", 300), (3, "n1", 900),
+                             (4, "n2", 60_100)]  # fmt: skip
     terms = [(0, "n1"), (60_000, "n2")]
-    assert losses(judge(writes, [1, 3, 4], terms=terms)) == [(1, "n1", "n1", 0.7)]
+    assert losses(judge(writes, [1, 3, 4], terms=terms)) == [(2, "n1", "n1", 0.1)]
 
 
 @pytest.mark.parametrize(
