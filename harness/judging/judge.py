@@ -16,6 +16,7 @@ from harness.checkers.claims.coverage import Coverage
 from harness.checkers.claims.damage import UnexplainedDamage
 from harness.checkers.claims.evictions import excused
 from harness.checkers.claims.exit_code import ExitCode
+from harness.checkers.claims.expiry import ByTrueTime, has_wrong_clocks
 from harness.checkers.claims.invariants import Invariants
 from harness.checkers.claims.others import OtherPrograms, explained
 from harness.checkers.claims.performance import Performance, unsent
@@ -54,7 +55,7 @@ def judge(
     spec = record.spec
     found = scope_of(recorded, workload, record.nodes or node_names(spec.node_count))
     own = _of_concern(workload, recorded, record)
-    checkers = own | _checkers(workload, recorded, record, found)
+    checkers = own | _by_true_time(own, recorded) | _checkers(workload, recorded, record, found)
     checked = {name: checker.check(recorded) for name, checker in checkers.items()}
     about_data = {*own, "waited", "copies"}
     claims = explained(excused(checked, about_data, recorded), about_data, recorded)
@@ -85,6 +86,12 @@ def judge(
         by_settings=by_settings, tested=found,
     )  # fmt: skip
     return with_headlines(results, recorded)
+
+
+def _by_true_time(own: Mapping[str, Checker], recorded: Recorded) -> dict[str, Checker]:
+    """Return the measurement of deadlines, if the workload has any and faults have set clocks."""
+    claim = own.get("ttl") or own.get("exclusive")
+    return {"true-time": ByTrueTime(claim)} if claim and has_wrong_clocks(recorded) else {}
 
 
 def _promised(under: Mapping[str, Promise], valid: Valid) -> Iterator[str]:

@@ -57,7 +57,7 @@ class Line:
 
 class Player:
     """Plays one dialogue. `heard`: for each step. `nodes`: by line. `error`: the last that a line
-    has met. `outlived`: see `Transcript`."""
+    has met. `outlived`: see `Transcript`. `began`: by the clock of the event loop."""
 
     def __init__(
         self, lender: Lender, names: Mapping[str, str], encode: Callable[[Any], bytes], turn: int
@@ -75,12 +75,12 @@ class Player:
         self._turn = turn
         self._lines: dict[str, Line | None] = {}
         self._time = asyncio.get_running_loop().time
-        self._began = self._time()
+        self.began = self._time()
 
     @property
     def passed(self) -> float:
         """The µs since it began."""
-        return (self._time() - self._began) * 1e6
+        return (self._time() - self.began) * 1e6
 
     async def play(self, steps: Sequence[Step]) -> None:
         """Play steps, for `LONGEST_S` at most."""

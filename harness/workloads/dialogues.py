@@ -43,7 +43,7 @@ from harness.history.operations import Op
 from harness.targets import Disturbance
 from harness.topology import slot_of
 from harness.workloads.base import WorkloadOptions, log_claims
-from harness.workloads.command_server import ask_server, loop_ms, model_of
+from harness.workloads.command_server import ask_server, model_of
 from harness.workloads.dialogue_drawing import Author, Drawers, Features, drawers_of
 from harness.workloads.dialogue_playing import LONGEST_S, Player
 
@@ -143,8 +143,9 @@ class Dialogues:
         lender, number, steps = connection.lender, op.value[0], steps_of(op.value)
         assert lender is not None, "a client of the harness has opened it"
         names = {key: self._name(key, op) for key in (*KEYS, ELSEWHERE)}
-        began_ms, several = int(self._ahead_ms + loop_ms()), len(lender.topology().shards) > 1
+        several = len(lender.topology().shards) > 1
         player = Player(lender, names, self._model.bytes_of, number)
+        began_ms = int(self._ahead_ms + player.began * 1000)  # a second reading may be much later
         await player.play(steps)
         answered = [
             (step, its.reply)

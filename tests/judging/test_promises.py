@@ -51,3 +51,25 @@ def test_a_fault_without_an_effect_excuses_nothing(tmp_path: Path) -> None:
 def test_each_target_says_something_of_each_fault(target: str) -> None:
     under = load("harness.targets", target).promise_under
     assert all(under(fault.name, fault.traits.disturbs).says for fault in catalogue.every())
+
+
+@pytest.mark.parametrize("workload", ["ttl", "lock"])
+def test_what_a_wrong_clock_costs_is_measured(tmp_path: Path, workload: str) -> None:
+    spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=12)
+    jump = {"victim": "primary", "ms": 1500}
+    faults = (PlannedFault(at_s=2, fault="clock-jump", arguments=jump, until_s=3),)
+    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
+    results = campaign.judge(Run(tmp_path / "run")).results
+    assert results.valid is True, results.why
+    assert (results.claims["true-time"].valid, results.claims["true-time"].judged) == (False, False)
+
+
+def test_everysec_keeps_its_bound_however_long_the_power_is_off(tmp_path: Path) -> None:
+    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=14,
+                nodes=1, options={"appendonly": "yes"}, max_loss_s=1.2, seed=2)  # fmt: skip
+    times = ((1.9, 5), (5.6, 9), (11.8, 14))
+    faults = tuple(PlannedFault(at_s=a, fault="power", arguments={}, until_s=b) for a, b in times)
+    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
+    loss = campaign.judge(Run(tmp_path / "run")).results.claims["loss"]
+    assert loss.valid is True, loss.why
+    assert len(loss.evidence["losses"]) == 3

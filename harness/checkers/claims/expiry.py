@@ -15,10 +15,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.checkers.linearizability.checker import check_columns, if_observed
-from harness.checkers.verdict import Verdict
+from harness.checkers.verdict import Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
-from harness.history.operations import Op, Pair
+from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.base import Model
 
@@ -67,6 +67,32 @@ class ClockErrors:
         return self.usual + 2 * sum(
             error for began, until, error in self._faults if until >= begin and began <= end
         )
+
+
+class ByTrueTime:
+    """Measures what a claim says if wrong clocks excuse nothing: what faults of clocks cost those
+    who count on a deadline."""
+
+    def __init__(self, claim: Checker) -> None:
+        self._claim = claim
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        history = History(
+            replace(op, value={**op.value, "did": {}}) if _is_of_a_clock(op) else op
+            for op in recorded.history
+        )
+        trusting = Recorded(history, recorded.record, fenced=recorded.fenced)
+        return replace(self._claim.check(trusting), judged=False)
+
+
+def has_wrong_clocks(recorded: Recorded) -> bool:
+    faults = recorded.events.faults()
+    return any(not began.what.did.keys().isdisjoint(CLOCK_DETAILS) for began, _ in faults)
+
+
+def _is_of_a_clock(op: Op) -> bool:
+    did = op.value.get("did") if op.process == NEMESIS and isinstance(op.value, dict) else None
+    return isinstance(did, dict) and not did.keys().isdisjoint(CLOCK_DETAILS)
 
 
 def _watched(recorded: Recorded) -> int | None:

@@ -64,9 +64,10 @@ class LossInSeconds:
             why = f"none of {len(writes)} acknowledged writes is lost"
             return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
         findings = Findings(recorded)
+        terms = _Terms(recorded, writes, stayed)
         losses = [
-            _noted(lost, successor, findings)
-            for lost, successor in _Terms(recorded, writes, stayed).losses()
+            _noted(lost, successor, findings, back=terms.came_back(lost[-1]))
+            for lost, successor in terms.losses()
         ]
         worst = max(losses, key=lambda loss: loss.seconds)
         span = (
@@ -140,10 +141,16 @@ class _Terms:
             shard, term = self._term(p)
             successor = self._successor(p, shard, term)
             first = None if successor is None else successor.invoke.index
-            own = successor is not None and _node(successor) == _node(p)
+            own = self.came_back(p) if successor is None else _node(successor) == _node(p)
             life = bisect_left(self._restarts.get(_node(p), []), _acknowledged(p)) if own else 0
             found.setdefault((shard, term, first, life), ([], successor))[0].append(p)
         yield from found.values()
+
+    def came_back(self, p: Pair) -> bool:
+        """Return whether the node of a write was ended after it, and never replaced."""
+        shard, term = self._term(p)
+        ended = self._restarts.get(_node(p), [0])[-1] > _acknowledged(p)
+        return ended and not self._terms.get(shard, [])[term + 1 :]
 
     def _term(self, p: Pair) -> tuple[str, int]:
         """Return the shard and the number of the last term that a write's node had by then."""
@@ -173,8 +180,8 @@ class _Terms:
         return None
 
 
-def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings) -> Loss:
-    """Return one loss, and note it with its oldest and newest write."""
+def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings, *, back: bool) -> Loss:
+    """Return one loss, and note it with its oldest and newest write. `back`: see `came_back`."""
     oldest, newest = lost[0], lost[-1]
     begin, end = _acknowledged(oldest), _acknowledged(newest)
     involved = {id(newest): (newest, "the newest that is lost")}
@@ -191,6 +198,6 @@ def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings) -> 
     return Loss(
         writes=len(lost),
         node=_node(oldest),
-        successor=None if successor is None else _node(successor),
+        successor=_node(successor) if successor else _node(oldest) if back else None,
         seconds=(until - begin) / 1e9,
     )
