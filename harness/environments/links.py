@@ -32,39 +32,53 @@ class Flow:
 
 class Port:
     """A port of this machine, at which connections are accepted or refused. `accepted`: is given
-    each one."""
+    each one. A port that refuses stays bound: else another run may get it, and our callers."""
 
     def __init__(self, accepted: Accepted) -> None:
         self.number = 0
         self._accepted = accepted
         self._listening: asyncio.Task[None] | None = None
+        self._socket: socket.socket | None = None
         self._open: set[asyncio.Future[None]] = set()
+
+    def _bound(self) -> socket.socket:
+        if self._socket is None:
+            made = socket.socket()
+            try:
+                made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                made.bind((LOOPBACK, self.number))
+            except OSError:
+                made.close()
+                raise
+            self._socket, self.number = made, made.getsockname()[1]
+        return self._socket
 
     async def open(self) -> None:
         if self._listening is None:
-            listener = socket.create_server((LOOPBACK, self.number), backlog=BACKLOG)
+            listener = self._bound()
+            listener.listen(BACKLOG)
             listener.setblocking(False)
-            self.number = listener.getsockname()[1]
             self._listening = asyncio.create_task(self._listen(listener))
 
     async def _listen(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
-        with listener:
-            while True:
-                try:
-                    sock, _ = await loop.sock_accept(listener)
-                except OSError:  # no descriptor is left
-                    await asyncio.sleep(TRY_AGAIN_S)
-                    continue
-                task = asyncio.ensure_future(self._accepted(sock))
-                self._open.add(task)
-                task.add_done_callback(self._open.discard)
+        while True:
+            try:
+                sock, _ = await loop.sock_accept(listener)
+            except OSError:  # no descriptor is left
+                await asyncio.sleep(TRY_AGAIN_S)
+                continue
+            task = asyncio.ensure_future(self._accepted(sock))
+            self._open.add(task)
+            task.add_done_callback(self._open.discard)
 
     async def close(self) -> None:
         if self._listening is not None:
             self._listening.cancel()
             await asyncio.gather(self._listening, return_exceptions=True)
-            self._listening = None
+            self._bound().close()
+            self._listening = self._socket = None
+            self._bound()
 
 
 class Link:

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
@@ -447,5 +448,22 @@ def test_silent_connections_tell_no_end_and_new_ones_work(tmp_path: Path) -> Non
         assert await reader.read() == b"b"
         writer.close()
         new_writer.close()
+
+    with_proxy(tmp_path, test)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="others may not refuse at a bound port")
+def test_a_port_that_refuses_is_given_to_nobody_else(tmp_path: Path) -> None:
+    async def test(proxy: ProxyControl, port: int, echo: Echo) -> None:
+        await proxy.refuse("s", refuse=True)
+        with pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection(LOOPBACK, port)
+        with socket.socket() as other, pytest.raises(OSError, match="in use"):
+            other.bind((LOOPBACK, port))
+        await proxy.refuse("s", refuse=False)
+        reader, writer = await asyncio.open_connection(LOOPBACK, port)
+        writer.write(b"a")
+        assert await reader.read(1) == b"a"
+        writer.close()
 
     with_proxy(tmp_path, test)
