@@ -83,6 +83,21 @@ def _grouped(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
     return [*groups.values()]
 
 
+def promises() -> str:
+    """Return each promise with the faults that it is for, of those that the target can have."""
+    found, _ = places()
+    rows: dict[tuple[str, str], list[str]] = {}
+    for name, shown in (("cluster", "Redis, Valkey"), ("memorydb", "`memorydb`")):
+        under = load("harness.targets", name).promise_under
+        for fault in catalogue.every():
+            if name in available(fault, found) and not fault.name.startswith("partition-"):
+                promise = under(fault.name, fault.traits.disturbs)
+                says = promise.says if promise.binds else f"**nothing**: {promise.says}"
+                rows.setdefault((shown, says), []).append(f"`{fault.name}`")
+    lines = [[shown, ", ".join(kinds), says] for (shown, says), kinds in rows.items()]
+    return table(("target", "under", "it promises"), lines)
+
+
 def workloads() -> str:
     rows = []
     for name in names("harness.workloads"):
@@ -184,6 +199,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults,
     "faults outside all": faults_outside_all,
     "places of faults": places_of_faults,
+    "promises": promises,
     "workloads": workloads,
     "models": models,
     "levels of isolation": levels,

@@ -130,9 +130,10 @@ class Draws:
     def next(self) -> Spec:
         """Return what to run next. Raises `UsageError` if nothing fits what is given."""
         refused = UsageError("nothing was drawn")
+        guide = None if self._strongest else self._guide  # nobody has waited for it before
         for _ in range(TRIES):
             try:
-                spec = self._spec(self._fields())
+                spec = self._spec(self._fields(guide))
                 self._drawn.update(self._choices(spec))
                 assemble(spec, NOWHERE)
             except UsageError as e:
@@ -212,12 +213,12 @@ class Draws:
             whole.setdefault("keys", OLD_KEYS)
         return Spec(**whole)
 
-    def _fields(self) -> Fields:
+    def _fields(self, guide: Guide | None) -> Fields:
         if self._strongest:
             return self._strongest.pop(0)
-        if self._guide is None or not self._happens(GUIDED_PERCENT):
+        if guide is None or not self._happens(GUIDED_PERCENT):
             return self._fresh()
-        earlier = self._guide.suggestion(self._number, self._rng)
+        earlier = guide.suggestion(self._number, self._rng)
         return self._fresh() if earlier is None else self._varied(earlier)
 
     def _varied(self, fields: Fields) -> Fields:

@@ -60,7 +60,7 @@ def judge(
     about_data = {*own, "waited", "copies"}
     claims = explained(excused(checked, about_data, recorded), about_data, recorded)
     under = (record.asked or Asked()).under
-    claims = within_promises(claims, under, recorded)
+    claims = within_promises(claims, under, recorded, own)
     valid = worst(v.valid for v in claims.values() if v.judged)
     if (
         valid == claims["coverage"].valid == UNKNOWN

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
 
@@ -14,6 +14,7 @@ from harness.nemesis.protocol import (
     DrawContext,
     Effect,
     Layer,
+    Skipped,
     Traits,
     rolled_back_on_failure,
 )
@@ -49,6 +50,7 @@ class ClockDrift:
     async def inject(self, system: System[CanSkewClocks, Target], arguments: Arguments) -> Drifting:
         node = victims.resolve(arguments["victim"], system)
         _, before = await system.env.clock_error(node)
+        borrow_rate(system, node)
         drifting = Drifting(system, node, arguments["ppm"], before)
         async with rolled_back_on_failure(drifting):
             await system.env.drift_clock(node, arguments["ppm"])
@@ -60,6 +62,7 @@ class Drifting:
         self, system: System[CanSkewClocks, Target], node: str, ppm: int, before: int
     ) -> None:
         self.did = {"node": node, "ppm": ppm}
+        self._system = system
         self._env = system.env
         self._node = node
         self._before = before
@@ -70,7 +73,19 @@ class Drifting:
         _, after = await self._env.clock_error(self._node)
         gained = after - self._before
         await self._env.jump_clock(self._node, -gained)
+        self._system.borrowed.discard(rate_of(self._system, self._node))
         return effect_of(self._node, gained)
+
+
+def rate_of(system: System[Any, Any], node: str) -> str:
+    return f"the rate of the clocks of {system.env.processes[node]}"
+
+
+def borrow_rate(system: System[Any, Any], node: str) -> None:
+    """Raises `Skipped` if another fault has: each would take back what both have gained."""
+    if rate_of(system, node) in system.borrowed:
+        raise Skipped(f"another fault has changed {rate_of(system, node)} and not healed yet")
+    system.borrowed.add(rate_of(system, node))
 
 
 def effect_of(node: str, ahead_ns: int) -> Effect:

@@ -10,7 +10,7 @@ from msgspec import Meta
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
-from harness.nemesis.clock_drift import CLOCKS, NOTICEABLE_NS
+from harness.nemesis.clock_drift import CLOCKS, NOTICEABLE_NS, borrow_rate, rate_of
 from harness.nemesis.pause import PAUSES
 from harness.nemesis.protocol import (
     Arguments,
@@ -69,6 +69,7 @@ class ClockFreeze:
         there = system.on(system.env.processes[node])
         if not system.tolerated(there):
             raise Skipped(f"the host of {node} may not be lost now")
+        borrow_rate(system, node)
         frozen = Frozen(system, node, [p for p in there if p not in system.down | system.paused])
         async with rolled_back_on_failure(frozen):
             await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
@@ -80,6 +81,7 @@ class Frozen:
         self, system: System[CanSkewClocks, Target], node: str, processes: list[str]
     ) -> None:
         self.did: dict[str, Any] = {"node": node}
+        self._system = system
         self._env = system.env
         self._node = node
         self._paused = processes
@@ -115,5 +117,6 @@ class Frozen:
     async def heal(self) -> Effect:
         await self._wake()
         await self._correct()
+        self._system.borrowed.discard(rate_of(self._system, self._node))
         measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
         return Effect(self._lost_ns >= NOTICEABLE_NS, measured)

@@ -27,6 +27,7 @@ from harness.targets import TakesCommands, Target
 
 DELAY = "rdb-key-save-delay"
 LASTS_MS = (500, 3000)
+KEY_US = 100_000  # at most, as keys may come between the count and the fork
 BEGINS_NS = 3 * 10**9  # until a replica is back: it tries once a second
 Asking = System[Environment, TakesCommands]
 
@@ -82,6 +83,7 @@ class Resync:
             deadline, count, forked = system.env.now() + BEGINS_NS, before, False
             while not (count > before and forked) and system.env.now() < deadline:
                 await asyncio.sleep(0.02)
+                await _slow_down(system, node, arguments["ms"])  # it has more keys by now
                 count, forked = await _full_syncs(system, node)
         measured = {"node": node, "full_syncs": count - before}
         return Done({"node": node, "ms": arguments["ms"]}, Effect(count > before, measured))
@@ -94,11 +96,15 @@ async def _full_syncs(system: Asking, node: str) -> tuple[int, bool]:
     return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
 
 
+async def _slow_down(system: Asking, node: str, ms: int) -> None:
+    keys = max(1, int(await asked(system, node, "DBSIZE")))
+    await asked(system, node, "CONFIG", "SET", DELAY, min(ms * 1000 // keys, KEY_US))
+
+
 @contextlib.asynccontextmanager
 async def _slow_children(system: Asking, node: str, ms: int) -> AsyncIterator[None]:
-    keys = max(1, int(await asked(system, node, "DBSIZE")))
-    await asked(system, node, "CONFIG", "SET", DELAY, ms * 1000 // keys)
     try:
+        await _slow_down(system, node, ms)
         yield
     finally:
         with contextlib.suppress(EnvironmentFailed):  # one that has ended has forgotten it

@@ -27,6 +27,15 @@ def of(system: System[Any, Any], process: str, way: Way = "both") -> list[tuple[
     return [pair for pair in pairs if way == "both" or pair[way == "in"] == process]
 
 
+async def shape(system: System[Any, Any], process: str, way: Way, **changes: float) -> None:
+    """Change some arguments of `Network.shape` for the links of a process; other faults keep
+    theirs."""
+    for source, sink in of(system, process, way):
+        its = system.shapes.setdefault((source, sink), {})
+        its |= changes
+        await system.network.shape(source, sink, **its)
+
+
 async def count(system: System[Any, Any], process: str, what: str) -> int:
     """Return the sum of a counter, such as `delayed`, over the links of a process."""
     stats = await system.network.stats()

@@ -349,6 +349,8 @@ async def asked(
     try:
         return await system.target.ask(node, *command, **options)
     except EnvironmentFailed as e:
+        if node in system.failing and await system.env.state(node) == "dead":
+            raise Skipped(f"{node} has ended, as its disk fails") from e
         raise _refusal(e) from e
 
 

@@ -94,5 +94,4 @@ async def shape(
     system: System[Environment, Target], node: str, delay_s: float, way: links.Way = "both"
 ) -> None:
     """Delay all links of a process, with jitter; 0 ends it."""
-    for source, sink in links.of(system, node, way):
-        await system.network.shape(source, sink, delay_s=delay_s, jitter_s=delay_s / 4)
+    await links.shape(system, node, way, delay_s=delay_s, jitter_s=delay_s / 4)

@@ -22,7 +22,8 @@ class System(Generic[E_co, T_co]):
     by the number that `hold` returned. `down`, `paused`: processes that a fault has killed or
     paused. `wiped`: wiped processes of the log that have not been readmitted. `failing`: those
     whose disks fail. `borrowed`: what a fault has changed and gives back as it was before: no
-    other fault may change it meanwhile. `keys`: those that clients have used so far.
+    other fault may change it meanwhile. `keys`: those that clients have used so far. `shapes`: how
+    faults have slowed down each link.
     """
 
     env: E_co
@@ -35,6 +36,7 @@ class System(Generic[E_co, T_co]):
     borrowed: set[str] = field(default_factory=set)
     keys: dict[str, None] = field(default_factory=dict)
     failing: set[str] = field(default_factory=set)
+    shapes: dict[tuple[str, str], dict[str, float]] = field(default_factory=dict)
 
     @property
     def helpers(self) -> list[str]:

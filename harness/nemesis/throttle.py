@@ -68,8 +68,7 @@ class Throttled:
         self._before = before
 
     async def shape(self, bytes_per_s: int) -> None:
-        for source, sink in links.of(self._system, self._node, self._way):
-            await self._system.network.shape(source, sink, bytes_per_s=bytes_per_s)
+        await links.shape(self._system, self._node, self._way, bytes_per_s=bytes_per_s)
 
     async def heal(self) -> Effect:
         delayed = await links.count(self._system, self._node, "delayed") - self._before

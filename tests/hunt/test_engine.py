@@ -100,7 +100,7 @@ def test_a_hunt_is_the_same_however_many_run_and_whoever_ends_first(tmp_path: Pa
     assert many.exit_code == 1
 
 
-def guided(folder: Path, count: int, runs: int, reaches: bool = True) -> dict[int, object]:
+def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:
     """Hunt with the real draws, where each fault is a point; return the runs by their numbers."""
 
     def answer(spec: Spec) -> Outcome:
@@ -109,7 +109,9 @@ def guided(folder: Path, count: int, runs: int, reaches: bool = True) -> dict[in
     folder.mkdir(exist_ok=True)
     found = Found(asked=Asked(spec=Spec(), fixed=[], simulated=True, runs=runs))
     with Scripted(count, answer, count) as executor:
-        Hunt(found, folder, Draws("redis-model", 3), Heard()).go(Workers(executor, lambda: count))
+        Hunt(found, folder, Draws("memorydb" if given else "redis-model", 3, given), Heard()).go(
+            Workers(executor, lambda: count)
+        )
     lines = map(json.loads, (folder / RUNS).read_text().splitlines())
     return {line["number"]: line["outcome"]["spec"] for line in lines}
 
@@ -120,6 +122,10 @@ def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp
     guided(tmp_path / "resumed", 5, 120)
     assert guided(tmp_path / "resumed", 3, 160) == alone
     assert guided(tmp_path / "blind", 1, 160, reaches=False) != alone
+
+
+def test_so_are_they_where_the_last_trials_are_refused(tmp_path: Path) -> None:
+    assert guided(tmp_path / "many", 64, 70, nodes=1) == guided(tmp_path / "one", 1, 70, nodes=1)
 
 
 def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:

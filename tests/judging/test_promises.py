@@ -15,11 +15,11 @@ from harness.spec import Spec
 from targets.replicated import promises
 
 
-def lost_by_power(folder: Path, other: str):
+def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
     """Judge a run of the model that loses writes, after another fault."""
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=4,
                 nodes=1, options={"appendonly": "yes", "appendfsync": "no"})  # fmt: skip
-    faults = (PlannedFault(at_s=0.5, fault=other, arguments={}, until_s=1),
+    faults = (PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),
               PlannedFault(at_s=2, fault="power", arguments={}, until_s=2.5))  # fmt: skip
     campaign.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
     return campaign.judge(Run(folder / "run")).results
@@ -39,6 +39,11 @@ def test_without_a_promise_it_is_measured_and_the_run_is_unknown(tmp_path, monke
     assert (results.claims["set"].valid, results.claims["set"].judged) == (False, False)
     monkeypatch.undo()
     assert campaign.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"
+
+
+def test_what_was_wrong_before_is_judged(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
+    assert lost_by_power(tmp_path, "pause", at_s=3.4).valid is False
 
 
 def test_a_fault_without_an_effect_excuses_nothing(tmp_path: Path) -> None:

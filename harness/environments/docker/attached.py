@@ -150,6 +150,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
         for node in self.processes if self._preloads else ():
             calm = [*as_root(), "sh", "-c", self.machine(node).script("calm")]
             await self.guard.register(f"disk and clocks of {node}", calm)
+            await self.machine(node).order("begin")  # others may have written there meanwhile
         for node in self.processes:
             await self.link(node)
             await self._place(node)

@@ -4,13 +4,12 @@ A line is a letter, a number that was taken before the call began, and what foll
 in hexadecimal, relative to the data directory.
 
     S inode size      a file was synced          F inode size      its sync failed
-    D inode size      a folder was synced        B                 the files of the start are listed
+    D inode size      a folder was synced        B                 all names and files were
     C inode name      a file was made            U inode name      a name was removed
     K inode           it syncs each write
     R inode size old new             it was renamed; the size is 0 unless it replaced another
     W inode size offset length at    bytes were overwritten; the file `before` has them, from `at`
     T inode size offset length at    bytes were cut off
-    A                 something was synced, and it is not known what
 
 The model is what ext4 and XFS may do, not the least that POSIX allows: a server that is
 right on the disks that people have must not be accused. Changes of names reach the disk in order;
@@ -75,7 +74,7 @@ class File:
 @dataclass
 class Cache:
     """`files`: by inode. `names`: changes that are not on the disk, in order. `is_known`: whether
-    the journal tells all that was synced."""
+    the journal has listed the files of the start."""
 
     files: dict[int, File] = field(default_factory=lambda: defaultdict(File))
     names: list[Renaming] = field(default_factory=list)
@@ -96,11 +95,8 @@ def read(journal: str, *, renames_write: bool = True) -> Cache:
     cache = Cache()
     lines = [line.split() for line in journal.splitlines()]
     for kind, number, *rest in sorted(lines, key=lambda words: int(words[1])):
-        if kind == "A":
-            return Cache()
-        if kind == "B":
-            cache.is_known = True
-        elif kind == "D":
+        if kind in "BD":
+            cache.is_known |= kind == "B"
             cache.settle(len(cache.names))
         elif kind in "CRU":
             writes = int(rest.pop(1)) * renames_write if kind == "R" else 0
@@ -117,12 +113,15 @@ def _note_name(cache: Cache, kind: str, number: int, words: list[str], writes: i
     if kind == "C":
         cache.files[inode] = File(as_of=number)  # another one may have had the inode
     cache.names.append(Renaming(number, inode, old, new, writes))
+    if new is not None and inode in cache.files and cache.files[inode].is_safe:
+        _settle_name(cache, inode)
 
 
 def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int) -> None:
     file = cache.files[inode]
     if kind == "K":
         file.is_safe = True
+        _settle_name(cache, inode)
     elif kind == "F":
         file.holes.append((file.clean, values[0]))
     elif kind in "WT":
@@ -138,5 +137,9 @@ def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int
         file.holes = [(a, b // PAGE * PAGE if size > b else b) for a, b in file.holes]
         file.synced, file.as_of = size, number
         file.overwrites.clear()
-        named = [i for i, each in enumerate(cache.names) if each.inode == inode and each.new]
-        cache.settle(named[-1] + 1 if named else 0)
+        _settle_name(cache, inode)
+
+
+def _settle_name(cache: Cache, inode: int) -> None:
+    named = [i for i, each in enumerate(cache.names) if each.inode == inode and each.new]
+    cache.settle(named[-1] + 1 if named else 0)

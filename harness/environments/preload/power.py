@@ -106,14 +106,19 @@ def _without(change: Renaming, files: dict[str, Listed]) -> list[str]:
         if new not in files or files[new].inode != inode or old in files:
             return []
         moved, freed = files.pop(new), new
-        lines.append(f"rm {_word(new)}" if old is None else f"mv {_word(new)} {_word(old)}")
+        lines.append(f"rm {_word(new)}" if old is None else _moving(new, old))
         if old is not None:
             files[old] = moved
     kept = f"{OWN}/kept/{number}"
     if freed is not None and kept in files and freed not in files:
         files[freed] = files.pop(kept)
-        lines.append(f"mv {kept} {_word(freed)}")
+        lines.append(_moving(kept, freed))
     return lines
+
+
+def _moving(old: str, new: str) -> str:
+    """Return the command that renames a file, into a folder that may have been removed."""
+    return f"mkdir -p {_word(os.path.dirname(new))} && mv {_word(old)} {_word(new)}"
 
 
 def _unsynced(word: str, file: File, size: int, rng: random.Random) -> tuple[list[str], int]:

@@ -80,6 +80,16 @@ REPLACES(ssize_t, pwritev, int fd, const struct iovec* parts, int count, off_t o
 }
 ALSO(pwritev64, pwritev);
 
+REPLACES(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t offset, int flags) {
+  enum { SYNCS = 2 | 4 };  // RWF_DSYNC, RWF_SYNC
+  struct stat file;
+  if (write_fails(fd, offset, bytes_of(parts, count))) return -1;
+  if (disk && flags & SYNCS && is_data(fd, &file))
+    record('K', next_number(), (int64_t[]){file.st_ino}, 1, NULL, NULL);
+  return syscall(SYS_pwritev2, fd, parts, count, offset, 0L, flags);
+}
+ALSO(pwritev64v2, pwritev2);
+
 REPLACES(ssize_t, read, int fd, void* bytes, size_t length) {
   if (read_fails(fd, -1, length)) return -1;
   return real_read ? real_read(fd, bytes, length) : syscall(SYS_read, fd, bytes, length);
@@ -150,22 +160,18 @@ static int synced(long call, int fd) {
 REPLACES(int, fsync, int fd) { return synced(SYS_fsync, fd); }
 REPLACES(int, fdatasync, int fd) { return synced(SYS_fdatasync, fd); }
 
-// The journal can't tell what these make durable, so it says that all may be.
-static void record_unknown(void) {
-  if (disk) record('A', next_number(), NULL, 0, NULL, NULL);
-}
-
 REPLACES(void, sync, void) {
-  record_unknown();
+  if (disk) record_all();
   syscall(SYS_sync);
 }
 
 REPLACES(int, syncfs, int fd) {
-  record_unknown();
+  if (disk) record_all();
   return syscall(SYS_syncfs, fd);
 }
 
+// It is not known which file is mapped there.
 REPLACES(int, msync, void* at, size_t length, int flags) {
-  record_unknown();
+  if (disk) record_all();
   return syscall(SYS_msync, at, length, flags);
 }

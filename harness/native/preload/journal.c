@@ -90,14 +90,25 @@ static void record_folder(int fd) {
   if (folder) closedir(folder);
 }
 
-// Begin a journal, unless there is one: all that the machine finds when it starts is on its disk.
+// Record that all files and names are on the disk as they are now.
 void record_all(void) {
-  int fd = open_own("journal", O_WRONLY | O_CREAT | O_EXCL);
+  int before = errno;
+  int64_t number = next_number();
+  record_folder(syscall(SYS_openat, AT_FDCWD, data, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  record('B', number, NULL, 0, NULL, NULL);
+  forget_kept(number);
+  errno = before;
+}
+
+// Begin a journal: all that a machine finds when it starts is on its disk. `anew`: also if there is
+// one.
+void begin_journal(bool anew) {
+  int fd = open_own("journal", O_WRONLY | O_CREAT | (anew ? O_TRUNC : O_EXCL));
   if (fd < 0) return;
   close(fd);
-  disk->unrecorded = disk->saved = 0;
-  record_folder(syscall(SYS_openat, AT_FDCWD, data, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  record('B', next_number(), NULL, 0, NULL, NULL);
+  disk->unrecorded = 0;
+  if (!anew) disk->saved = 0;
+  record_all();
 }
 
 // Record that bytes of a file are about to be overwritten, or cut off.

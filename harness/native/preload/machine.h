@@ -82,6 +82,7 @@ int64_t next_number(void);
 void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
             const char* other);
 void record_all(void);
+void begin_journal(bool anew);
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts);
 void keep(int folder, const char* name, int64_t number);
 void forget_kept(int64_t before);

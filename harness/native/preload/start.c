@@ -68,6 +68,7 @@ static _Noreturn void obey(const char* order) {
   if (IS("read")) disk->unreadable = value;
   if (IS("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
+  if (IS("begin")) begin_journal(true);
   if (IS("calm")) {  // a monotonic clock can't be set back
     disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = 0;
     set_clocks(0, clocks->jumped_ns);
@@ -96,7 +97,7 @@ __attribute__((constructor)) static void start(void) {
   disk = mapped(open_own("disk", flags), own);
   const char* order = getenv("HARNESS_ORDER");
   if (order) obey(order);
-  record_all();
+  begin_journal(false);
   errno = before;
 }
 

@@ -109,7 +109,8 @@ declare namespace data {
    * `max_p99_s`: the longest time that 99 % of each kind of operation may take. `value_size`: bytes
    * of each value that is stored, 0 for numbers alone; None for a mixture. `keys`: how many keys are
    * written once and read until the end; None for the workload's own number. `env_options`:
-   * those that the class of the environment declares.
+   * those that the class of the environment declares. `client_processes`: how many the workers are
+   * dealt to; None: they are in that of the harness.
    */
   interface Spec {
     target: string;
@@ -157,6 +158,7 @@ declare namespace data {
     driver: string | null;
     rest_s: number | null;
     storm: boolean;
+    client_processes: number | null;
   }
 
   /**
@@ -242,7 +244,8 @@ declare namespace data {
    * `module:Class`. `promises`: what the target promised, see `Target`. `minimum`: how many
    * operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
    * `memory` (of processes) or `slots`. `claims`: those of the workload.
-   * `invariants`: whether processes checked rules about themselves. In runs of earlier releases
+   * `invariants`: whether processes checked rules about themselves. `under`: what the target
+   * promised under each kind of fault, as far as it says. In runs of earlier releases
    * None, or a fault without harms, is what the classes say now.
    */
   interface Asked {
@@ -252,6 +255,16 @@ declare namespace data {
     harms: Record<string, Array<string>>;
     claims: Array<string>;
     invariants: boolean;
+    under: Record<string, Promise>;
+  }
+
+  /**
+   * What a target promises under a kind of fault. `binds`: False if that is nothing, so that what
+   * the fault does is measured, not judged; `says` has the reason then.
+   */
+  interface Promise {
+    says: string;
+    binds: boolean;
   }
 
   /**

@@ -158,8 +158,10 @@ def test_a_sync_fails_once_and_the_next_one_lies(bench: Bench) -> None:
 @pytest.mark.parametrize(
     "code",
     [
-        "os.write(os.open('f', os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b'kept')\n"
-        "os.fsync(os.open('.', os.O_RDONLY))",
+        "os.write(os.open('f', os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b'kept')",
+        "os.pwritev(os.open('f', os.O_WRONLY | os.O_CREAT), [b'kept'], 0, os.RWF_DSYNC)",
+        "open('f', 'wb', 0).write(b'kept')\nimport ctypes\nctypes.CDLL(None).syncfs(0)\n"
+        "open('f', 'ab', 0).write(b' and lost')",
         "import mmap\nopen('f', 'wb', 0).write(b'kept')\nmmap.mmap(-1, 4096).flush()\n"
         "mmap.mmap(os.open('f', os.O_RDWR), 4).flush()",
     ],
@@ -167,6 +169,21 @@ def test_a_sync_fails_once_and_the_next_one_lies(bench: Bench) -> None:
 def test_what_is_synced_in_other_ways_stays(bench: Bench, code: str) -> None:
     bench.python(code)
     assert bench.cut() == {"f": b"kept"}
+
+
+def test_a_file_comes_back_with_its_folder(bench: Bench) -> None:
+    (bench.data / "old").mkdir()
+    (bench.data / "old" / "a").write_bytes(b"a")
+    bench.python("os.remove('old/a')\nos.rmdir('old')")
+    assert bench.cut() == {"old/a": b"a"}
+
+
+def test_what_others_wrote_before_a_run_begins_stays(bench: Bench) -> None:
+    (bench.data / "f").write_bytes(b"old")
+    bench.python("")
+    (bench.data / "f").write_bytes(b"from a backup")
+    bench.order("begin")
+    assert bench.cut() == {"f": b"from a backup"}
 
 
 def test_files_elsewhere_are_left_alone(bench: Bench) -> None:
