@@ -31,6 +31,12 @@ from targets.engine.descriptions import documentation, information, names_of
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, Item, Items, frozen, size_of, thaw
 from targets.engine.model_examples import MEMBERS, example_values, more_values
+from targets.engine.model_limits import (
+    CHOOSING,
+    depends_on_release,
+    has_several_outcomes,
+    is_left_out,
+)
 from targets.engine.model_replies import (
     COUNTING,
     RANKS,
@@ -48,7 +54,6 @@ from targets.engine.parsing import integer
 from targets.engine.protocol import Context
 from targets.engine.resp import BadSyntax, Error, to_resp2
 from targets.engine.state import State
-from targets.engine.syntax import RANDOM
 from targets.engine.table import find
 from targets.engine.version import (
     OLDEST,
@@ -75,19 +80,6 @@ _SETTING: Final = {
     "HEXPIRE": (2, 1000), "HPEXPIRE": (2, 1),
 }  # fmt: skip
 _OPTIONS: Final = {"EX": 1000, "PX": 1}
-_CHOOSING: Final = ("SPOP", "SRANDMEMBER")  # members, which only the reply tells
-# Commands whose replies depend on the server, on chance, or on an unspecified order.
-_LEFT_OUT: Final = frozenset(RANDOM) - {"XADD", "XTRIM", *_CHOOSING, *COUNTING} | {
-    "XINFO|STREAM", "MEMORY|USAGE", "EVAL", "EVALSHA", "EVAL_RO",
-    "EVALSHA_RO", "SPUBLISH", "RESTORE", "XPENDING",
-    "ZLEXCOUNT", "ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZREMRANGEBYLEX",
-}  # fmt: skip
-_WORDS_LEFT_OUT: Final = frozenset(
-    {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON"}
-)
-# Known faults of servers that would break a connection or a history; see the tests.
-_BROKEN: Final = {("valkey", (9, 0)): frozenset({"HPERSIST", "HSETEX", "HTTL", "HPTTL",
-                                                "HEXPIRETIME", "HPEXPIRETIME"})}  # fmt: skip
 
 
 class AnyOf(NamedTuple):
@@ -200,13 +192,7 @@ class CommandModel:
     def follows(self, words: Sequence[str]) -> bool:
         """Return whether some commands with this name and subcommand can be followed."""
         known = find(self._commands, _encoded(words))
-        return (
-            known is not None
-            and known.name not in _LEFT_OUT
-            and known.name not in _BROKEN.get(self.version, ())
-            # Up to 6.2.5 they do not look at their arguments if the key is absent.
-            and not (self._before_7 and known.name in (*SEARCHES, "GEOSEARCHSTORE"))
-        )
+        return known is not None and not is_left_out(known.name, self.version)
 
     def may_follow(self, words: Sequence[Any], keys: Container[str]) -> bool:
         """Return what `understands` does, but for a number of arguments, and for options, that the
@@ -215,35 +201,15 @@ class CommandModel:
         known = find(self._commands, command)
         if known is None or not self.follows(words[:2]):
             return False
-        if known.name in ("LPOP", "RPOP") and list(words[2:]) == ["0"] and self._before_7:
-            return False  # some of 6.2 do not look at the key then
-        if (
-            self._before_7
-            and known.name.startswith(("XGROUP", "XINFO"))
-            and not known.fits(command)
-        ):
-            return False  # 6.2 looks for the key and the group before it counts the words
-        odd = _WORDS_LEFT_OUT & capitals(words[1:])
-        if (
-            known.name.startswith("SORT")
-            and "ALPHA" in words
-            and {"LIMIT", "STORE"} & capitals(words)
-        ):
-            return False  # it may depend on the server's locale, see `reply_of`
-        if known.name == "SET" or known.name.startswith("BITFIELD"):
-            odd -= {"GET"}
-        if known.name.startswith("GEO") and "COUNT" in words and _stores(known.name, words):
-            return False  # of places that are equally near it stores any
-        if known.name.startswith("GEO") and "inf" in words:
+        fits = known.fits(command)
+        if has_several_outcomes(known.name, words):
             return False
-        if "BLOCK" in words and (known.name == "XREADGROUP" or "$" in words):
-            return False  # it does not take effect at one moment
-        if known.name == "BITFIELD" and "FAIL" in capitals(words):
-            return False  # if all of it fails, the primary alone lengthens the string (redis 15599)
-        if not known.fits(command):
-            return not odd  # it is refused, whatever it names
+        if depends_on_release(known.name, words, fits, self.version):
+            return False
+        if not fits:
+            return True  # it is refused, whatever it names
         named = known.keys_of(command)
-        return not odd and bool(named) and all(key.decode("latin-1") in keys for key in named)
+        return bool(named) and all(key.decode("latin-1") in keys for key in named)
 
     @property
     def fields_expire(self) -> bool:
@@ -390,7 +356,7 @@ class CommandModel:
             return self._watched(state, value, known)
         if f not in ("read", "write", "script"):
             raise unknown_operation("redis", f, "read, write, script, watched and expire")
-        if value[0][0].upper() in _CHOOSING and len(value[0]) in (2, 3):
+        if value[0][0].upper() in CHOOSING and len(value[0]) in (2, 3):
             return self._chosen(state, value, known)
         words, seen, *times = value
         if self._before_7:
@@ -547,10 +513,6 @@ def _texts(reply: Any) -> Any:
     if isinstance(reply, list):
         return [_texts(each) for each in reply]
     return reply.decode("latin-1") if isinstance(reply, bytes) else reply
-
-
-def _stores(name: str, words: Sequence[Any]) -> bool:
-    return name == "GEOSEARCHSTORE" or "STORE" in words or "STOREDIST" in words
 
 
 def _made_of(place: bytes) -> str:

@@ -34,7 +34,7 @@ from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unl
 from targets.replicated.discovery import AWAY, Member, cluster_nodes, members
 from targets.replicated.guides import ClusterGuide, Questions
 from targets.replicated.moves import KINDS, Moves
-from targets.replicated.owners import as_told
+from targets.replicated.owners import as_told, with_moved
 from targets.replicated.promises import OF_CLUSTER
 from targets.replicated.repair import SlotRepairs
 from targets.replicated.vanilla import Vanilla
@@ -481,6 +481,9 @@ class Cluster(Vanilla):
         primary = self._primary_of(shard)
         its = next(id for id, known in self._ids.items() if known == primary)
         await self.control.ask(node, "CLUSTER", "REPLICATE", its)
+        # If it is made primary there before it is asked, its old shard would seem to get the slots.
+        self._now = with_moved(self._now, {node: shard})
+        self._told.pop(node, None)
         self._asked.outdate()
         await self._asked.now()
 

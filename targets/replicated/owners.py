@@ -47,8 +47,11 @@ def _followed(before: Topology, members: Mapping[str, Member]) -> Topology:
         follows = by_id.get(members[node].primary) if node in members else None
         if follows is not None and homes.get(follows, home) != home:
             moved[node] = homes[follows]
-    if not moved:
-        return before
+    return with_moved(before, moved) if moved else before
+
+
+def with_moved(before: Topology, moved: Mapping[str, str]) -> Topology:
+    """Return the topology with some nodes in other shards. `moved`: the shard, by node."""
     shards = []
     for shard in before.shards:
         stay = [node for node in shard.nodes if node not in moved]

@@ -102,7 +102,7 @@ def services(ssh: SshHosts) -> Iterator[None]:
         (folder / "run").write_text(
             f"#!/bin/sh\nexec redis-server --bind {address} --protected-mode no --appendonly yes "
             f"--appendfsync always --dir {folder} --repl-diskless-sync-delay 0 "
-            f"--shutdown-timeout 0 {follow} >out\n"
+            f"--shutdown-timeout 0 --enable-debug-command yes {follow} >out\n"
         )
         (folder / "run").chmod(0o755)
         argv = ["ip", "netns", "exec", name, "runsvdir", "-P", str(folder.parent)]

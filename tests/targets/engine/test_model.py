@@ -160,6 +160,15 @@ def test_before_7_0_a_score_may_be_minus_zero() -> None:
         assert (after is not INCONSISTENT) is right
 
 
+def test_what_releases_of_one_version_answer_differently_is_left_out() -> None:
+    """Valkey 9.0.0 answers 2 and 9.0.3 answers 0 if the field has no deadline."""
+    words = ("HPEXPIREAT", "h", "1", "XX", "FIELDS", "1", "f")
+    old, new = (CommandModel(Version("valkey", number)) for number in ((9, 0), (9, 1)))
+    assert not old.understands(words, {"h"})
+    assert old.understands(words[:3] + words[4:], {"h"})
+    assert new.understands(words, {"h"})
+
+
 def test_a_new_deadline_may_equal_the_latest_that_the_key_had() -> None:
     """The model took the new deadline for the old one, and accused Valkey 9.1.2 of a right reply:
     commands without faults, seed 4 on 2026-12-21."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.topology import Shard, Topology
 from targets.replicated.discovery import Member
-from targets.replicated.owners import as_told
+from targets.replicated.owners import as_told, with_moved
 
 BEFORE = Topology(
     (
@@ -34,6 +34,13 @@ def test_a_shard_without_slots_gets_another_primary_too() -> None:
     now = as_told(BEFORE, told)
     assert now.primaries == ["n3", "n2"]
     assert now.shards[0].slots == ()
+
+
+def test_a_moved_replica_that_is_first_seen_as_primary_leads_its_new_shard() -> None:
+    told = {"n1": primary("a", 1, (0, 8191)), "n3": primary("c", 6, (8192, 16383))}
+    now = as_told(with_moved(BEFORE, {"n3": "s2"}), told)
+    assert now.primaries == ["n1", "n3"]
+    assert [s.slots for s in now.shards] == [s.slots for s in BEFORE.shards]
 
 
 def test_nothing_changes_while_nobody_answers() -> None:
