@@ -63,8 +63,13 @@ def version_of(binary: Path) -> str:
         ).stdout
     except (OSError, subprocess.SubprocessError) as e:
         raise UsageError(f"{binary} --version failed: it is not a Redis or Valkey server") from e
-    words = output.split()
-    version = next((w[2:] for w in words if w.startswith("v=")), None)
-    if version is None:
+    version = version_in(output)
+    if not version:
         raise UsageError(f"{binary} is not a Redis or Valkey server: it prints {output[:60]!r}")
-    return f"{words[0]} {version}"
+    return version
+
+
+def version_in(printed: str) -> str:
+    """Return the product and version in what `--version` prints; nothing if there is none."""
+    words = printed.split()
+    return next((f"{words[0]} {word[2:]}" for word in words if word.startswith("v=")), "")

@@ -241,6 +241,15 @@ class Remote(CanStart, Protocol):
 
 
 @runtime_checkable
+class KnowsVersions(Protocol):
+    """Has asked the servers' programs, which are not on this machine, for their versions."""
+
+    def version_at(self, process: str) -> str:
+        """Return it as in `Redis 7.0.15`, once it is open; nothing if the program did not tell."""
+        ...
+
+
+@runtime_checkable
 class CanRevive(Environment, Protocol):
     """Starts servers again that it did not start at first, as they were."""
 

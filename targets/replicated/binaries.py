@@ -32,11 +32,9 @@ class Binaries:
         assert binary is not None
         return binary
 
-    def refuses_debug(self, node: str) -> bool:
-        """Return whether the server of a node wants to be told to accept DEBUG, as Redis 7.0 and
-        later do; False if the binary is not on this machine, but in an image."""
-        product, _, number = _version(self.of(node)).partition(" ")
-        return product == "Valkey" or (product == "Redis" and int(number.partition(".")[0]) >= 7)
+    def version(self, node: str) -> str:
+        """Return the version of a node's binary; nothing if it is in an image."""
+        return _version(self.of(node))
 
     @property
     def can_upgrade(self) -> bool:
@@ -47,6 +45,12 @@ class Binaries:
         binary = self._later.pop(0)
         self._of = dict.fromkeys(self._of, binary)
         return binary
+
+
+def refuses_debug(version: str) -> bool:
+    """Return whether a server wants to be told to accept DEBUG, as Redis 7.0 and later do."""
+    product, _, number = version.partition(" ")
+    return product == "Valkey" or (product == "Redis" and int(number.partition(".")[0]) >= 7)
 
 
 @cache

@@ -19,14 +19,14 @@ from pathlib import Path, PurePath
 from typing import Any
 
 from harness.binaries import find_server, version_of
-from harness.environments.protocol import Environment, ProcessSpec, Remote
+from harness.environments.protocol import Environment, KnowsVersions, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.targets import Evicted, TargetInfo, TargetOptions
 from targets.control import POLL_S, ControlPath, suppress_unless_refused
 from targets.replicated import promises
-from targets.replicated.binaries import Binaries
+from targets.replicated.binaries import Binaries, refuses_debug
 from targets.replicated.command import Commanded
 from targets.replicated.durability import DURABLE, ask_settings, weakness, weakness_of_nodes
 from targets.replicated.evictions import Evictions
@@ -187,13 +187,15 @@ class Vanilla(OperatorFailover):
         return settings
 
     def _debugging(self, node: str) -> dict[str, list[str]]:
-        """Return the option without which Redis 7.0 and later refuse DEBUG, which a fault uses.
+        """Return the option without which Redis 7.0 and later refuse DEBUG, which faults use.
         Where others may reach the server it has a password."""
         assert self._binaries is not None
         remote = self.starter if isinstance(self.starter, Remote) else None
-        # Else nobody knows the version before it runs, and older ones refuse the option.
-        here = remote is None or remote.shared_files
-        if not here or not self._binaries.refuses_debug(node):
+        if isinstance(self.env, KnowsVersions):
+            version = self.env.version_at(node)
+        else:
+            version = self._binaries.version(node) if remote is None or remote.shared_files else ""
+        if not refuses_debug(version):  # older ones refuse the option
             return {}
         return {"enable-debug-command": ["local" if remote is None else "yes"]}
 

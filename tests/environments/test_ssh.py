@@ -80,6 +80,13 @@ def test_redis_loses_what_wait_confirmed(ssh: SshHosts, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("clean")
+@pytest.mark.usefixtures("clean")
+def test_servers_on_hosts_accept_debug(ssh: SshHosts, tmp_path: Path) -> None:
+    options = ("--target", "redis", "--nemesis", "debug-sleep", "--rate", "100")
+    ran = harness(tmp_path, *SHORT, *ssh.options, *options)
+    assert ran.results["tested"]["faults"]["debug-sleep"]["effective"], ran.out
+
+
 def test_a_server_may_be_uploaded_with_its_libraries(ssh: SshHosts, tmp_path: Path) -> None:
     ran = harness(tmp_path, "--target", "valkey", "--upload", "--port", "7000",
                   "--nemesis", "pause", *SHORT, *ssh.options)  # fmt: skip

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import shlex
 import time
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.binaries import find_server
+from harness.binaries import find_server, version_in
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
@@ -50,6 +51,8 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._first_port = options.first_port
         self._upload = options.place.upload
         self._server: Path | None = None  # to upload
+        self._program: str | None = None  # of the server, on the hosts
+        self._versions: dict[str, str] = {}  # of that program, by node
         self._package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
         self._dials: dict[str, None] = {}  # processes that dial from their own ports
@@ -74,8 +77,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
             return f"{folder}/venv/bin/python"
         if self._upload:
             self._server = find_server(kind, given)
-            return f"{folder}/server"
-        return given or f"{kind}-server"
+        self._program = f"{folder}/server" if self._upload else given or f"{kind}-server"
+        return self._program
+
+    def version_at(self, process: str) -> str:
+        return self._versions.get(self.processes[process], "")
 
     def dials_from(self, process: str) -> tuple[int, int]:
         """Return the first and the last port from which a process is to open connections, by which
@@ -101,6 +107,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
             await self._everywhere(
                 lambda host, folder: packages.install_package(host, archive, folder)
             )
+        await together(partial(self._ask_version, node) for node in self.nodes)
         for process in self.processes:
             await self._place(process)
             await self.link(process)
@@ -110,6 +117,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
     async def _everywhere(self, install: Any) -> None:
         hosts = self._hosts.by_node.values()
         await together(partial(install, host, self._hosts.folder) for host in hosts)
+
+    async def _ask_version(self, node: str) -> None:
+        if self._program is not None:  # if it is missing, its start says so
+            script = f"{shlex.quote(self._program)} --version 2>/dev/null || true"
+            self._versions[node] = version_in(await self._hosts.by_node[node].user.run(script))
 
     async def _take_ports(self, node: str) -> None:
         """Choose ports on a host, where nothing listens on any of them."""
