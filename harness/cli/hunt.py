@@ -18,10 +18,11 @@ from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine, shown
 from harness.errors import Interrupted, UsageError
+from harness.history.sentences import counted
 from harness.hunt.draws import Draws
 from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers, workers
-from harness.hunt.groups import Group
+from harness.hunt.groups import CRASHED, Group
 from harness.hunt.one import PASSWORD
 from harness.printing import Styled, echo
 from harness.registry import load
@@ -202,6 +203,9 @@ def _print(found: Found, folder: Path) -> None:
         echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
     echo()
     echo(_counted(found))
+    if found.crashed:
+        runs = counted(found.crashed, "run")
+        echo(f"crashed     a process ended by itself in {runs}: {shown(folder / CRASHED)}")
     if found.error:
         echo(f"last error  {found.error}")
     page = folder

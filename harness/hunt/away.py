@@ -33,10 +33,11 @@ def unpack(files: bytes, folder: Path) -> None:
 
 
 def run(spec: Spec) -> tuple[Outcome, bytes]:
-    """Return the outcome of a run, and its files if it is invalid."""
+    """Return the outcome of a run, and its files if it is invalid or a process crashed."""
     with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         outcome = run_one(spec, Path(folder) / "run")
-        return outcome, packed(Path(outcome.folder)) if outcome.violations else b""
+        kept = outcome.violations or outcome.crashed
+        return outcome, packed(Path(outcome.folder)) if kept else b""
 
 
 def smaller(files: bytes, group: tuple[str, str]) -> bytes | None:

@@ -32,6 +32,7 @@ from harness.verdicts import FAILED, PASSED, UNDECIDED, UNKNOWN, WORDS
 
 FILE, RUNS = "hunt.json", "runs.jsonl"
 FORMAT: Final = 1
+CRASHES_KEPT: Final = 10
 VERDICTS = tuple(WORDS.values())
 
 
@@ -56,7 +57,8 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
 
 class Found(msgspec.Struct, kw_only=True):
     """The content of `hunt.json`. `verdicts`: how many runs had each. `error`: the last one that
-    ended a run without a verdict. `spent_s`: of the budget."""
+    ended a run without a verdict. `spent_s`: of the budget. `crashed`: how many runs outside the
+    groups had a process that ended by itself."""
 
     format: int = FORMAT
     asked: Asked
@@ -64,6 +66,7 @@ class Found(msgspec.Struct, kw_only=True):
     error: str = ""
     spent_s: float = 0.0
     groups: list[Group] = []
+    crashed: int = 0
 
     @property
     def runs(self) -> int:
@@ -216,6 +219,9 @@ class Hunt:
         found.error = outcome.error or found.error
         found.spent_s = ended.spent_s
         if not outcome.violations:
+            found.crashed += outcome.crashed
+            if outcome.crashed and files and found.crashed <= CRASHES_KEPT:
+                self._groups.keep_crashed(outcome.spec.seed, files)
             return None
         group = self._groups.add(ended.number, outcome, ended.spent_s, files)
         found.groups = list(self._groups)

@@ -25,6 +25,7 @@ from harness.hunt.shrink import PLAN
 from harness.results import Run, write_whole
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
+CRASHED = "crashed"  # a folder beside those of the groups
 
 
 class Group(msgspec.Struct, kw_only=True):
@@ -85,6 +86,10 @@ class Groups:
             file.write(f"{outcome.spec.command()}\n")
         return group if new else None
 
+    def keep_crashed(self, seed: int, files: bytes) -> None:
+        """Keep a run that is in no group, but in which a process ended by itself."""
+        self._unpack(files, Run(self._folder / CRASHED / str(seed)))
+
     def found(self, group: Group) -> Path:
         """Return the folder of the run that showed a group first."""
         return self._run(group, FOUND).path
@@ -111,14 +116,16 @@ class Groups:
 
     def _keep(self, group: Group, files: bytes, which: str) -> None:
         """Write a run into the folder of its group, with its report and the regression test."""
-        run = self._run(group, which)
+        self._describe(group, which, self._unpack(files, self._run(group, which)))
+
+    def _unpack(self, files: bytes, run: Run) -> Judged:
         shutil.rmtree(run.path, ignore_errors=True)  # of a hunt that was killed meanwhile
         unpack(files, run.path)
         _move_plan(run)
         judged = campaign.judged_before(run)
         campaign.report(judged)
         campaign.forget_values(run)
-        self._describe(group, which, judged)
+        return judged
 
     def _describe(self, group: Group, which: str, judged: Judged) -> None:
         """Take headline and command from a run, and write the test that repeats it."""

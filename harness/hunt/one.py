@@ -11,6 +11,7 @@ import msgspec
 from harness import campaign
 from harness.campaign import Judged
 from harness.errors import HarnessError, UsageError
+from harness.history.events import ProcessEnded
 from harness.judging.violations import violations
 from harness.points import listening
 from harness.results import Run
@@ -25,7 +26,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of a run. `violations`: the claim and the kind of each, the worst first, without
     those of claims that the target breaks by design. `reached`: points, see `harness.points`.
     `cpu_s`: of the run and its judgement. `folder`: that of its files. `error`: what ended the run
-    without a verdict. `bug_hits`: how often the deliberate bug had an effect, None without one."""
+    without a verdict. `bug_hits`: how often the deliberate bug had an effect, None without one.
+    `crashed`: a process ended by itself."""
 
     spec: Spec
     verdict: Valid
@@ -36,6 +38,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     folder: str = ""
     error: str = ""
     bug_hits: int | None = None
+    crashed: bool = False
 
 
 def run_one(spec: Spec, folder: Path) -> Outcome:
@@ -74,4 +77,5 @@ def told(judged: Judged) -> Outcome:
         violations=list(dict.fromkeys((each.claim, each.kind) for each in found)),
         folder=str(judged.run.path),
         bug_hits=results.bug_hits,
+        crashed=bool(judged.recorded.events.of(ProcessEnded)),
     )

@@ -200,8 +200,9 @@ class MemoryDB(OperatorCommands):
     # --- faults
 
     async def lag(self) -> dict[str, int]:
-        entries = await asyncio.gather(*map(self.deployment.entries, self.env.nodes))
-        known = {node: n for node, n in zip(self.env.nodes, entries, strict=True) if n is not None}
+        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        entries = await asyncio.gather(*map(self.deployment.entries, nodes))
+        known = {node: n for node, n in zip(nodes, entries, strict=True) if n is not None}
         return {
             node: max(0, known[shard.primary] - known[node])
             for shard in self.topology().shards

@@ -190,8 +190,9 @@ class Shards:
         await self.ask()
         if any(roles.primary is None for roles in self.by_name.values()):
             return False
-        replies = await asyncio.gather(*map(self.role, self._env.nodes))
-        answers = dict(zip(self._env.nodes, replies, strict=True))
+        nodes = tuple(self._env.nodes)  # some may join or leave meanwhile
+        replies = await asyncio.gather(*map(self.role, nodes))
+        answers = dict(zip(nodes, replies, strict=True))
         return all(roles.settled(answers) for roles in self.by_name.values())
 
     async def _ask_all(self) -> Callable[[], None]:

@@ -362,7 +362,7 @@ class Cluster(Vanilla):
 
     async def roles(self) -> list[NodeRole]:
         told = await super().roles()
-        asked = await asyncio.gather(*map(self._member, self.env.nodes))
+        asked = await asyncio.gather(*(self._member(each.node) for each in told))
         return [
             each if member is None else structs.replace(each, epoch=member.epoch)
             for each, member in zip(told, asked, strict=True)
@@ -418,8 +418,9 @@ class Cluster(Vanilla):
         return self._repairs.repairs
 
     async def _ask_members(self) -> Callable[[], None]:
-        asked = await asyncio.gather(*map(self._member, self.env.nodes))
-        members = dict(zip(self.env.nodes, asked, strict=True))
+        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        asked = await asyncio.gather(*map(self._member, nodes))
+        members = dict(zip(nodes, asked, strict=True))
 
         def keep() -> None:
             self._told |= {node: m for node, m in members.items() if m is not None}

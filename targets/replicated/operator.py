@@ -318,8 +318,9 @@ class OperatorFailover:
                 self.version = f"{name.removesuffix('_version').capitalize()} {info[name]}"
 
     async def roles(self) -> list[NodeRole]:
-        asked = await asyncio.gather(*map(self._replication, self.env.nodes))
-        self._said = dict(zip(self.env.nodes, asked, strict=True))
+        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        asked = await asyncio.gather(*map(self._replication, nodes))
+        self._said = dict(zip(nodes, asked, strict=True))
         names = {"master": "primary", "slave": "replica"}
         return [
             NodeRole(
@@ -328,7 +329,7 @@ class OperatorFailover:
                 role=names.get(said.get("role", "")),
                 history=said.get("master_replid", "")[:8],
             )
-            for node, said in zip(self.env.nodes, asked, strict=True)
+            for node, said in zip(nodes, asked, strict=True)
         ]
 
     async def lag(self) -> dict[str, int]:

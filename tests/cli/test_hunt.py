@@ -72,6 +72,36 @@ def test_nothing_is_found_where_nothing_is_wrong(
     assert "2 valid" in capsys.readouterr().out
 
 
+FRAGILE = """
+import asyncio
+from dataclasses import replace
+from targets.replicated.redis_model.target import RedisModel
+
+class Fragile(RedisModel):
+    def spec(self, node):
+        made = super().spec(node)
+
+        async def falls_over(host):
+            async with asyncio.timeout(3 if node == "n3" else None):
+                await made.main(host)
+
+        return replace(made, main=falls_over)
+"""
+
+
+def test_a_run_in_which_a_node_crashed_is_kept(
+    folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys, "path", [*sys.path])  # which gets the folder
+    (folder / "falling.py").write_text(FRAGILE)
+    given = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
+             "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip
+    assert run_command(["hunt", *given, "--runs", "1", "--at-once", "1"]) == 2
+    assert "a process ended by itself in 1 run" in capsys.readouterr().out
+    (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
+    assert "n3 ended by itself" in report.read_text()
+
+
 @pytest.mark.parametrize(
     ("args", "said"),
     [

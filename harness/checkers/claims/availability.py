@@ -18,6 +18,7 @@ GAP_NS = 500_000_000
 IDLE_NS = 10**9  # without an attempt to write
 MOST = 0.5  # of the time
 WINDOWS_MAX = 1000  # that are told
+CUT = "…"  # ends a list of owners that was too long, perhaps within a word
 
 
 class Availability:
@@ -71,19 +72,27 @@ class Availability:
         if longest_s > self._most_s:
             why += f", more than the {self._most_s:g} s of --max-unavailable"
         valid: Valid = longest_s <= self._most_s if writes else UNKNOWN
+        if valid is True and "" in writes and CUT in _said(recorded):
+            valid = UNKNOWN  # a shard that failed may be hidden by another one
+            why += "; but the slots are in too many pieces to tell the shard of each key"
         if not self._steady:
             return Verdict(valid=valid, why=why)
         why = f"{why}; {measured.why}"
         return Verdict(valid=valid, why=why, evidence=measured.evidence)
 
 
-def _owner(recorded: Recorded) -> Callable[[str], str] | None:
-    """Return a function that returns the shard of a key, as the nodes named it in the end; None if
-    there is only one shard."""
+def _said(recorded: Recorded) -> str:
+    """Return who owns which slots, as a node named them in the end."""
     seen = recorded.events.of(SlotsSeen)
-    said = next((owners for owners in seen[-1].what.owners.values() if owners), "") if seen else ""
+    return next((owners for owners in seen[-1].what.owners.values() if owners), "") if seen else ""
+
+
+def _owner(recorded: Recorded) -> Callable[[str], str] | None:
+    """Return a function that returns the shard of a key, or nothing for a slot that was not named;
+    None if there is only one shard."""
+    said, cut, _ = _said(recorded).partition(CUT)
     ranges = []
-    for word in said.split():
+    for word in said.rpartition(" ")[0].split() if cut else said.split():
         slots, _, shard = word.partition("=")
         first, _, last = slots.partition("-")
         ranges.append((int(first), int(last), shard))

@@ -79,6 +79,18 @@ def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
     assert "no write succeeded in s2 for 1.401 s" in verdict.why
 
 
+@pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
+def test_a_list_of_owners_that_was_cut_proves_no_bound(end: str) -> None:
+    rows = [Row("write", "ok", [key, 1], [key, 1], at, at + 1) for key, at in (("a", 0), ("b", 2))]
+    history = overlapping(rows).history
+    owned = SlotsSeen(owners={"n1": f"0-3999=s1 {end}… (900 ranges, sha256 0a1b)"})
+    assert slot_of("b") < 4000 < slot_of("a")
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    recorded = Recorded(History([*history, *more]))
+    assert Availability(1.0, keys_of=lambda op: [op.value[0]]).check(recorded).valid == "unknown"
+    assert Availability(keys_of=lambda op: [op.value[0]]).check(recorded).valid is True
+
+
 def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
     """A shard was accused of 17 s, in which no client had written to it: memorydb with three shards
     and `kill`, seed 10 on 2026-12-21."""
