@@ -213,12 +213,9 @@ def test_wrong_usage_is_one_line(words, reason, tmp_path, capsys) -> None:
     assert err.count("\n") == 1
 
 
-@pytest.mark.parametrize(
-    ("fault", "who"), [("power", "cut the power of machines (simulated can)"),
-                       ("lossy", "make links lose segments (docker, docker-attached, netns, ")]
-)  # fmt: skip
-def test_faults_of_the_simulation_are_refused_elsewhere(fault, who, tmp_path, capsys) -> None:
-    code = run_command(["run", "--target", "redis-model", "--nemesis", fault,
+def test_a_fault_that_local_processes_can_not_have_is_refused(tmp_path, capsys) -> None:
+    who = "make links lose segments (docker, docker-attached, netns, "
+    code = run_command(["run", "--target", "redis-model", "--nemesis", "lossy",
                         "--results", str(tmp_path / "r")])  # fmt: skip
     assert code == 254
     assert who in capsys.readouterr().err

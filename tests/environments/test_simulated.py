@@ -245,8 +245,11 @@ def test_slow_links_are_slow_in_both_directions(tmp_path: Path) -> None:
 def test_strength_scales_faults(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         for name, key, most in (("slow", "delay_ms", 400), ("clock-drift", "ppm", 200_000)):
-            drawn = chance(400)
-            sizes = [abs((await inject(system, name, drawn)).did[key]) for _ in range(60)]
+            drawn, sizes = chance(400), []
+            for _ in range(60):
+                injected = await inject(system, name, drawn)
+                sizes.append(abs(injected.did[key]))
+                await injected.heal()
             assert most // 4 < max(sizes) <= most
 
     play(tmp_path, scenario)

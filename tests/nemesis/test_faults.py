@@ -240,7 +240,7 @@ def test_all_chooses_every_available_fault() -> None:
          "the external environment can't kill processes (docker, docker-attached, local, netns, "),
         ("failover", EXTERNAL, WithFailover(), "server-failover asks the servers"),
         ("clock-jump", FakeEnv(), Plain(),
-         "the local environment can't skew the clocks of machines (simulated can)"),
+         "the local environment can't skew the clocks of machines (docker, docker-attached, "),
         ("wipe", FakeEnv(), WithFailover(), "target redis has no log of its own (memorydb can)"),
         ("partition-log", FakeEnv(), WithFailover(), "target redis has no log of its own"),
         ("pause-lease", FakeEnv(), WithFailover(), "target redis has no leases"),
