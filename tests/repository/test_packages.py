@@ -13,7 +13,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".so"}
-SOURCES = SUFFIXES - {".so"} | {".hpp", ".cpp", ".ts", ".json"}
+SOURCES = SUFFIXES - {".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
 TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "pyproject.toml"}
 
 pytestmark = pytest.mark.build
