@@ -279,11 +279,14 @@ def test_the_tour_shows_which_orders_of_an_application_are_lost(tmp_path: Path) 
     tour = (Path(__file__).parents[1] / "docs" / "tour.md").read_text()
     (program,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
     (tmp_path / "orders.py").write_text(program)
-    done = subprocess.run(
-        [sys.executable, "-m", "harness", "run", "--target", "sentinel", "--nemesis",
-         "partition-primary", "--seed", "1", "--application", f"{sys.executable} orders.py"],
-        cwd=tmp_path, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+    for _ in range(3):  # nothing is lost if the first primary is elected again before it follows
+        done = subprocess.run(
+            [sys.executable, "-m", "harness", "run", "--target", "sentinel", "--nemesis",
+             "partition-primary", "--seed", "1", "--application", f"{sys.executable} orders.py"],
+            cwd=tmp_path, capture_output=True, text=True, check=False,
+        )  # fmt: skip
+        if done.returncode != 0:
+            break
     assert done.returncode == 1, done.stdout + done.stderr
     (gone,) = re.findall(r"(\d+) of 5000 confirmed orders are gone", done.stdout)
     told = [int(count) for count in re.findall(r"  lost      (\d+) order:\*: ack", done.stdout)]

@@ -269,9 +269,11 @@ def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -
 
 
 def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
+    # With the usual second, Sentinels may take the pause of the hand-over for a failure.
+    options = {"failover": "coordinated", "down-after-milliseconds": "5000"}
     results, recorded = with_fault(
         nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
-        binary=str(server("valkey-9.1")), options={"failover": "coordinated"},
+        binary=str(server("valkey-9.1")), options=options,
     )  # fmt: skip
     assert len(set(primaries(recorded))) == 2
     assert results.claims["set"].valid is True, results.why
