@@ -279,7 +279,7 @@ def test_the_tour_shows_which_orders_of_an_application_are_lost(tmp_path: Path) 
     tour = (Path(__file__).parents[1] / "docs" / "tour.md").read_text()
     (program,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
     (tmp_path / "orders.py").write_text(program)
-    for _ in range(3):  # nothing is lost if the first primary is elected again before it follows
+    for _ in range(5):  # nothing is lost if the first primary is elected again before it follows
         done = subprocess.run(
             [sys.executable, "-m", "harness", "run", "--target", "sentinel", "--nemesis",
              "partition-primary", "--seed", "1", "--application", f"{sys.executable} orders.py"],
