@@ -13,7 +13,8 @@ set(CMAKE_CXX_STANDARD_REQUIRED ON)
 find_package(Python 3.11 COMPONENTS Interpreter Development.Module REQUIRED)
 find_package(nanobind CONFIG REQUIRED)
 nanobind_add_module(_core NB_STATIC NOMINSIZE harness/native/module.cpp
-  harness/native/links.cpp harness/native/simulation.cpp harness/native/scanned.cpp harness/native/transactions.cpp)
+  harness/native/front.cpp harness/native/links.cpp harness/native/simulation.cpp
+  harness/native/scanned.cpp harness/native/transactions.cpp)
 if(HARNESS_STRICT)
   # -Wrestrict: GCC 12 reports string concatenations that are correct (its bug 105651).
   target_compile_options(_core PRIVATE -Wall -Wextra -Werror -Wno-restrict)

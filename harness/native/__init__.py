@@ -1,1 +1,1 @@
-"""The search core in C++; use it through `harness.checkers.linearizability.checker`."""
+"""The core in C++: the search of checkers, readers of histories, and busy sockets."""

@@ -13,6 +13,7 @@
 #include "edn.hpp"
 #include "keys.hpp"
 #include "letters.hpp"
+#include "front.hpp"
 #include "links.hpp"
 #include "load.hpp"
 #include "resp.hpp"
@@ -256,6 +257,7 @@ nb::tuple load(const std::string& host, int port, int clients, double seconds, i
 
 NB_MODULE(_core, m) {
   bind_simulation(m);
+  bind_front(m);
   bind_links(m);
   bind_transactions(m);
   bind_scanned(m);

@@ -33,6 +33,9 @@ class Poller {
   Poller(const Poller&) = delete;
   ~Poller() { close(epoll_); }
 
+  // Is readable while a socket is ready, for an event loop.
+  int fileno() const { return epoll_; }
+
   // `watched`: whether anything was wanted of the socket until now.
   void watch(int fd, void* owner, bool watched, bool reads, bool writes) {
     epoll_event event{};

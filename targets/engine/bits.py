@@ -104,7 +104,7 @@ def _bits_of(value: bytes, span: _Span) -> int:
 def _check_span(call: Call, words: Command) -> None:
     """Check the arguments of BITCOUNT after the key, which newer servers do before they look for
     the key."""
-    fewest = 1 if call.version.since(valkey=(8, 1)) else 2
+    fewest = 1 if call.version.since(valkey=(8, 0)) else 2
     most = 3 if call.version.since((7, 0), (0, 0)) else 2
     if words and not fewest <= len(words) <= most:
         raise BadSyntax
@@ -116,7 +116,7 @@ def _check_span(call: Call, words: Command) -> None:
 
 @COMMANDS.command("BITCOUNT", -2, "readonly", ONE)
 def _bitcount(call: Call, cmd: Command) -> Any:
-    if call.version.since((7, 4), (8, 1)):
+    if call.version.since((7, 4), (8, 0)):
         _check_span(call, cmd[2:])
     value = call.look(cmd[1], bytes)
     if value is None:
@@ -140,7 +140,7 @@ def _bitpos(call: Call, cmd: Command) -> Any:
     bit = integer(cmd[2])
     if bit not in (0, 1):
         raise Error("ERR The bit argument must be 1 or 0.")
-    if call.version.since((7, 4), (8, 1)):
+    if call.version.since((7, 4), (8, 0)):
         if len(cmd) > 6:
             raise BadSyntax
         if len(cmd) > 3:

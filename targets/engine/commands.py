@@ -105,7 +105,10 @@ def commands_of(version: Version) -> Commands:
             table.pop(name.encode(), None)
         for name in _ARITY_3_IN_6_2:
             table[name.encode()] = replace(table[name.encode()], arity=3)
-    if version.since((7, 2), (8, 1)):
+    if version.since((7, 2), (7, 2)):
         for name in _WITH_SCORE:
             table[name.encode()] = replace(table[name.encode()], arity=-3)
+        for name_, spec in table.items():
+            if "blocking" in spec.flags:  # a script may call them, and they do not wait there
+                table[name_] = replace(spec, noscript=False)
     return table

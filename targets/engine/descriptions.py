@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from targets.engine.documentation import described, tips
+from targets.engine.permissions import categories_of
 from targets.engine.resp import NIL_ARRAY, Map, Members, Simple
 from targets.engine.table import CommandSpec
 
@@ -45,18 +46,9 @@ def _info(table: Table, name: bytes) -> Any:
     if entry is None:
         return NIL_ARRAY
     flags = Members(Simple(flag.encode()) for flag in entry.flags)
+    categories = Members(Simple(f"@{each}".encode()) for each in categories_of(entry))
     parts = [_info(table, part) for part in _parts(table, name)]
     return [
-        name.lower(), entry.arity, flags, *entry.keys, categories(entry), list(tips(entry.name)),
+        name.lower(), entry.arity, flags, *entry.keys, categories, list(tips(entry.name)),
         [], parts,
     ]  # fmt: skip
-
-
-def categories(entry: CommandSpec[Any]) -> Members:
-    """Return the ACL categories of a command."""
-    names: list[str] = [
-        f for f in ("write", "fast", "blocking", "admin", "pubsub") if f in entry.flags
-    ]
-    names += ["read"] if "readonly" in entry.flags else []
-    names += [] if "fast" in entry.flags else ["slow"]
-    return Members(Simple(f"@{name}".encode()) for name in names)

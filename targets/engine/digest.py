@@ -12,13 +12,15 @@ from targets.engine.values import KINDS, Hash, Set, SortedSet, Stream, Value
 
 
 def digest(state: State) -> bytes:
-    """Return the SHA-1 of a state's keys, values and expiry times in 40 hexadecimal digits. The
-    order in which keys, members and fields were added does not matter."""
+    """Return the SHA-1 of a state's keys, values, expiry times and functions in 40 hexadecimal
+    digits. The order in which keys, members and fields were added does not matter."""
     found = hashlib.sha1()
     for key in sorted(state.values):
         value = state.values[key]
         end = b"%d" % state.expires.get(key, -1)
         found.update(pack([key, KINDS[type(value)], end, *_words(value)]))
+    for name in sorted(state.libraries):
+        found.update(pack([state.libraries[name].code]))
     return found.hexdigest().encode()
 
 

@@ -13,10 +13,11 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
+from targets.engine.functions import library_of
+from targets.engine.interpreter import SOURCE_BYTES_MAX
 from targets.engine.resp import Command
-from targets.engine.scripts import SOURCE_BYTES_MAX
 from targets.engine.state import State
-from targets.engine.table import CommandSpec
+from targets.engine.table import FUNCTIONS, CommandSpec
 from targets.engine.values import Stream
 
 ANY: Final = 100_000  # elements: not known; scripts are stopped after some seconds
@@ -26,11 +27,16 @@ _WHOLE: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
 _COUNTED: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")  # by their second argument
 # Commands that Redis calls fast, although they may look at, or free, many elements.
 _NOT_BRIEF: Final = frozenset({*_COUNTED, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
+_OF_TEXTS: Final = (
+    rb"rep|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|sha1hex"
+)
+# What may take long in a function between two pauses. Its loops do not count: every library has
+# what looks like one, and a failover would always wait for a long lease.
+_HOLDS: Final = re.compile(rb"\b(%b|(?<=\.)unpack)\b" % _OF_TEXTS)
 # Whatever may repeat something, or handle long texts. Other scripts are as long as their commands.
 _REPEATS: Final = re.compile(
-    rb"\b(for|while|repeat|function|goto|load|loadstring|(?<!redis\.)(?<!server\.)pcall|xpcall|rep"
-    rb"|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|unpack"
-    rb"|sha1hex|__\w+)\b"
+    rb"\b(for|while|repeat|function|goto|load|loadstring|(?<!redis\.)(?<!server\.)pcall|xpcall"
+    rb"|unpack|__\w+|%b)\b" % _OF_TEXTS
 )
 
 
@@ -103,17 +109,20 @@ def _size(state: State, keys: Sequence[bytes]) -> int:
 
 
 @lru_cache(maxsize=100)
-def _repeats(text: bytes) -> bool:
-    return _REPEATS.search(text) is not None
+def _may_take_long(text: bytes, *, is_function: bool) -> bool:
+    return (_HOLDS if is_function else _REPEATS).search(text) is not None
 
 
 def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     text = command[1]
     if spec.name.startswith("EVALSHA"):
         text = state.scripts.get(text.lower(), b"")
+    elif spec.name in FUNCTIONS:
+        library = library_of(state.libraries, text)
+        text = b"" if library is None else library.code
     if len(text) > SOURCE_BYTES_MAX:
         return 0  # it is refused
-    if _repeats(text):
+    if _may_take_long(text, is_function=spec.name in FUNCTIONS):
         return ANY
     calls, keys = text.count(b"call"), spec.keys_of(command)
     if calls and not keys:

@@ -14,13 +14,19 @@ from targets.engine.documentation import usage
 from targets.engine.protocol import NO_MESSAGES, Context, Message, Outcome
 from targets.engine.resp import Command, Error, Simple
 from targets.engine.state import State
-from targets.engine.table import CommandSpec, Table, find, unknown, wrong_number
+from targets.engine.table import (
+    FORBIDDEN,
+    UNKNOWN_IN_SCRIPT,
+    WRONG_NUMBER_IN_SCRIPT,
+    CommandSpec,
+    Table,
+    find,
+    unknown,
+    wrong_number,
+)
 from targets.engine.values import Value
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
-FORBIDDEN = "ERR This Redis command is not allowed from script"
-UNKNOWN_IN_SCRIPT = Error("ERR Unknown Redis command called from script")
-WRONG_NUMBER_IN_SCRIPT = Error("ERR Wrong number of args calling Redis command from script")
 NO_SUCH_KEY = "ERR no such key"
 
 
@@ -68,7 +74,7 @@ class Call(Outcome):
         self.messages = NO_MESSAGES
         self.reads = {}
         self.writes = {}
-        self.whole = False
+        self.whole = self.functions = False
 
     def run(self, command: Command) -> Any:
         """Execute a command and return its reply; errors are replies."""

@@ -143,6 +143,8 @@ def _hincrby(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("HINCRBYFLOAT", 4, "write denyoom fast", ONE)
 def _hincrbyfloat(call: Call, cmd: Command) -> Any:
+    if cmd[3].lower().lstrip(b"+-") in (b"inf", b"infinity"):
+        raise Error("ERR value is NaN or Infinity")
     by = parse_long_double(cmd[3], NOT_A_FLOAT)
     value = fields_of(call, cmd[1])
     after = add_long_double(

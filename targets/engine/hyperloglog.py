@@ -13,11 +13,14 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, chain
 from typing import Any, Final
 
 from targets.engine.execution import Call, Commands
-from targets.engine.resp import OK, Command, Error
+from targets.engine.parsing import printable
+from targets.engine.resp import OK, Command, Error, Simple
 from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()
@@ -31,6 +34,8 @@ SPARSE_VALUE_MAX: Final = 32
 INVALID = "INVALIDOBJ Corrupted HLL object detected"
 NOT_ONE = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _NOT_ZERO: Final = re.compile(rb"[^\0]+")
+_FIRST_OF_FOUR: Final = int.from_bytes(b"\x3f\0\0\0" * (REGISTERS // 4), "little")
+_TOP_BITS: Final = int.from_bytes(b"\x80" * REGISTERS)
 _ALPHA_INF: Final = 0.721347520444481703680
 _M: Final = 0xC6A4A7935BD1E995
 _MASK: Final = (1 << 64) - 1
@@ -103,19 +108,21 @@ def _raised(registers: bytes | bytearray) -> Iterator[tuple[int, int]]:
 
 
 def _union(most: bytearray, registers: bytes) -> None:
-    """Raise registers to those of another one."""
-    for index, value in _raised(registers):
-        if value > most[index]:
-            most[index] = value
+    """Raise registers to those of another one, all at once: a subtraction borrows the top bit of
+    each byte in which the other one is greater."""
+    ours, theirs = int.from_bytes(most), int.from_bytes(registers)
+    kept = ((((ours | _TOP_BITS) - theirs) & _TOP_BITS) >> 7) * 255
+    most[:] = (ours & kept | theirs & ~kept).to_bytes(REGISTERS)
 
 
 def _dense(body: bytes) -> bytes:
-    data = body + b"\0"
-    found = bytearray()
-    for index in range(REGISTERS):
-        at, shift = divmod(index * 6, 8)
-        found.append((data[at] | data[at + 1] << 8) >> shift & 63)
-    return bytes(found)
+    """Return the registers, of which three bytes have four: all at once, as one number."""
+    spread = bytearray(REGISTERS)
+    for i in range(3):
+        spread[i::4] = body[i::3]
+    number = int.from_bytes(spread, "little")
+    found = sum((number & _FIRST_OF_FOUR << 6 * i) << 2 * i for i in range(4))
+    return found.to_bytes(REGISTERS, "little")
 
 
 def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
@@ -129,7 +136,8 @@ def _as_dense(header: bytes, registers: Sequence[int]) -> bytes:
 
 
 class _Sparse:
-    """The opcodes of a sparse encoding, as (value, number of registers), changed in place."""
+    """The opcodes of a sparse encoding, as (value, number of registers), changed in place.
+    `firsts`: the first register of each, and then the number of all."""
 
     def __init__(self, body: bytes) -> None:
         self.codes: list[tuple[int, int, bool]] = []  # value, run, whether it is an XZERO
@@ -148,6 +156,8 @@ class _Sparse:
             else:
                 self.codes.append((0, (byte & 0x3F) + 1, False))
             i += 1
+        self.size = len(body)
+        self.firsts = [0, *accumulate(run for _, run, _ in self.codes)]
 
     def body(self) -> bytes:
         made = bytearray()
@@ -165,10 +175,8 @@ class _Sparse:
         dense."""
         if count > SPARSE_VALUE_MAX:
             return None
-        at, first = 0, 0
-        while at < len(self.codes) and first + self.codes[at][1] <= index:
-            first += self.codes[at][1]
-            at += 1
+        at = bisect_right(self.firsts, index) - 1
+        first = self.firsts[at]
         if at == len(self.codes):
             raise Error(INVALID)
         value, run, _ = self.codes[at]
@@ -184,12 +192,12 @@ class _Sparse:
             made.append((count, 1, False))
             if after:
                 made.append(_run(value, after))
-        old = len(self.body())
-        before_codes = self.codes
-        self.codes = [*before_codes[:at], *made, *before_codes[at + 1 :]]
-        if len(self.body()) > SPARSE_BYTES_MAX and len(self.body()) > old:
-            self.codes = before_codes
+        growth = sum(1 + extended for _, _, extended in made) - 1 - self.codes[at][2]
+        if growth > 0 and self.size + growth > SPARSE_BYTES_MAX:
             return None
+        self.size += growth
+        self.codes[at : at + 1] = made
+        self.firsts[at : at + 2] = accumulate((run for _, run, _ in made), initial=first)
         self._merge(at)
         return True
 
@@ -203,6 +211,8 @@ class _Sparse:
                 total = run + self.codes[i + 1][1]
                 if total <= 4:
                     self.codes[i : i + 2] = [(value, total, False)]
+                    del self.firsts[i + 1]
+                    self.size -= 1
                     continue
             i += 1
 
@@ -242,7 +252,7 @@ def _sigma(x: float) -> float:
 
 def estimate(registers: bytes | bytearray) -> int:
     """Return the estimated number of distinct elements."""
-    raised = b"".join(_NOT_ZERO.findall(registers))  # mostly few
+    raised = registers.translate(None, b"\0")  # mostly few
     histogram = [REGISTERS - len(raised), *(raised.count(value) for value in range(1, 64))]
     m = float(REGISTERS)
     z = m * _tau((m - histogram[64 - BITS + 1]) / m)
@@ -267,22 +277,29 @@ def _look(call: Call, key: bytes) -> bytes | None:
     return value
 
 
-def _with(value: bytes, index: int, count: int) -> bytes | None:
-    """Return the string with a register raised, None if it was as high; the cache stays."""
+def _with(value: bytes, places: Iterable[tuple[int, int]]) -> bytes | None:
+    """Return the string with registers raised to some counts, None if all were as high; the cache
+    stays."""
+    left, changed = iter(places), False
     if value[4] == SPARSE:
         sparse = _Sparse(value[HEADER:])
-        changed = sparse.set(index, count)
-        if changed is not None:
+        for place in left:
+            raised = sparse.set(*place)
+            if raised is None:
+                value = _as_dense(value[:HEADER], _registers(value[:HEADER] + sparse.body()))
+                left = chain([place], left)
+                break
+            changed = changed or raised
+        else:
             return value[:HEADER] + sparse.body() if changed else None
-        value = _as_dense(value[:HEADER], _registers(value))
-    at, shift = divmod(index * 6, 8)
     body = bytearray(value[HEADER:] + b"\0")
-    pair = body[at] | body[at + 1] << 8
-    if pair >> shift & 63 >= count:
-        return None
-    pair = pair & ~(63 << shift) | count << shift
-    body[at], body[at + 1] = pair & 255, pair >> 8 & 255
-    return value[:HEADER] + bytes(body[:-1])
+    for index, count in left:
+        at, shift = divmod(index * 6, 8)
+        pair = body[at] | body[at + 1] << 8
+        if pair >> shift & 63 < count:
+            pair = pair & ~(63 << shift) | count << shift
+            body[at], body[at + 1], changed = pair & 255, pair >> 8 & 255, True
+    return value[:HEADER] + bytes(body[:-1]) if changed else None
 
 
 def _uncached(value: bytes) -> bytes:
@@ -293,15 +310,11 @@ def _uncached(value: bytes) -> bytes:
 @COMMANDS.command("PFADD", -2, "write denyoom fast", ONE)
 def _pfadd(call: Call, cmd: Command) -> Any:
     value = _look(call, cmd[1])
-    changed = value is None
-    made = _empty() if value is None else value
-    for element in cmd[2:]:
-        raised = _with(made, *_place(element))
-        if raised is not None:
-            made, changed = raised, True
-    if changed:
-        call.put(cmd[1], _uncached(made))
-    return int(changed)
+    raised = _with(value or _empty(), map(_place, cmd[2:]))
+    if raised is None and value is not None:
+        return 0
+    call.put(cmd[1], _uncached(raised or _empty()))
+    return 1
 
 
 @COMMANDS.command("PFCOUNT", -2, "readonly", ALL)
@@ -336,7 +349,44 @@ def _pfmerge(call: Call, cmd: Command) -> Any:
     made = _look(call, cmd[1]) or _empty()
     if dense and made[4] == SPARSE:
         made = _as_dense(made[:HEADER], _registers(made))
-    for index, count in _raised(most):
-        made = _with(made, index, count) or made
-    call.put(cmd[1], _uncached(made))
+    call.put(cmd[1], _uncached(_with(made, _raised(most)) or made))
     return OK
+
+
+# --- how a HyperLogLog is kept
+
+DEBUGGING: Commands = Commands()
+
+
+@DEBUGGING.command("PFDEBUG", 3, "write denyoom admin", (2, 2, 1))
+def _pfdebug(call: Call, cmd: Command) -> Any:
+    what, value = cmd[1].upper(), _look(call, cmd[2])
+    if value is None:
+        raise Error("ERR The specified key does not exist")
+    sparse = value[4] == SPARSE
+    if what == b"ENCODING":
+        return Simple(b"sparse" if sparse else b"dense")
+    if what == b"DECODE":
+        if not sparse:
+            raise Error("ERR HLL encoding is not sparse")
+        return b" ".join(
+            b"v:%d,%d" % (count, run) if count else b"%s:%d" % (b"Z" if long else b"z", run)
+            for count, run, long in _Sparse(value[HEADER:]).codes
+        )
+    if what not in (b"GETREG", b"TODENSE"):
+        raise Error(f"ERR Unknown PFDEBUG subcommand '{printable(cmd[1])}'")
+    registers = _registers(value)
+    if sparse:
+        call.put(cmd[2], _as_dense(value[:HEADER], registers))
+    return list(registers) if what == b"GETREG" else int(sparse)
+
+
+@DEBUGGING.command("PFSELFTEST", 1, "admin")
+def _pfselftest(call: Call, cmd: Command) -> Any:
+    """Check that both encodings have the same registers, and the estimate of them."""
+    places = [_place(b"%d" % i) for i in range(1000)]
+    both = _empty(), _as_dense(_empty(), bytes(REGISTERS))
+    sparse, dense = (_registers(_with(each, places) or each) for each in both)
+    if sparse != dense:
+        raise Error("TESTFAILED dense/sparse disagree")
+    return OK if abs(estimate(dense) - 1000) <= 50 else Error("TESTFAILED Too big error")

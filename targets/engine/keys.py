@@ -4,8 +4,8 @@ Whatever reads a key does so by `Call.peek`. On a primary this deletes the key i
 that also a command that only reads may have an effect, a DEL. What reads the whole key space sets
 `whole`, as its reply depends on keys that it does not name.
 
-Patterns are matched with a memory of what was tried. Without it `*a*a*a*a*b` would try each way to
-divide a long name of `a` among the stars, and one KEYS would hold up all clients.
+A pattern that does not fit lets only its last star take more. With all of them `*a*a*a*a*b` would
+try each way to divide a long name of `a` among the stars, and one KEYS would hold up all clients.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from targets.engine.table import ALL, ONE
 from targets.engine.values import KINDS
 
 COMMANDS: Commands = Commands()
+
+STARS_MAX = 1000  # of a pattern that matches, as in Redis since 7.2.6
 
 
 @COMMANDS.command("PING", -1, "fast")
@@ -97,25 +99,24 @@ def _keys(call: Call, cmd: Command) -> Any:
 
 def matches(text: bytes, pattern: bytes) -> bool:
     """Match Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]`; a backslash escapes."""
-    spans = [(0, 0)]  # (index in pattern, index in text) still to be tried
-    tried = set()
-    while spans:
-        p, t = spans.pop()
-        if (p, t) in tried:
+    p = t = stars = 0
+    again: tuple[int, int] | None = None  # after the last star: in the pattern, and in the text
+    while t < len(text):
+        if pattern[p : p + 1] == b"*":
+            stars += pattern[p + 1 : p + 2] != b"*"
+            p += 1
+            again = p, t
+            if p == len(pattern) or stars > STARS_MAX:
+                return stars <= STARS_MAX
             continue
-        tried.add((p, t))
-        if p == len(pattern):
-            if t == len(text):
-                return True
-        elif pattern[p : p + 1] == b"*":
-            spans.append((p + 1, t))
-            if t < len(text):
-                spans.append((p, t + 1))
-        elif t < len(text):
-            fits, after = _fits_one(pattern, p, text[t])
-            if fits:
-                spans.append((after, t + 1))
-    return False
+        fits, after = _fits_one(pattern, p, text[t]) if p < len(pattern) else (False, p)
+        if fits:
+            p, t = after, t + 1
+        elif again is None:
+            return False
+        else:
+            p, t = again = again[0], again[1] + 1
+    return not pattern[p:].strip(b"*")
 
 
 def _fits_one(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:

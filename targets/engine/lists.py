@@ -19,7 +19,7 @@ from itertools import islice
 from typing import Any
 
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
-from targets.engine.parsing import floating, integer
+from targets.engine.parsing import INT64, floating, integer
 from targets.engine.protocol import Blocked
 from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.table import ONE, counted_keys
@@ -199,6 +199,10 @@ def _lpos(call: Call, cmd: Command) -> Any:
         given = words.pop(0)
         if word == b"RANK":
             rank = integer(given)
+            if rank == -INT64 and call.version.since((7, 2), (7, 2)):
+                raise Error(
+                    f"ERR value is out of range, value must between {-INT64 + 1} and {INT64 - 1}"
+                )
             if rank == 0:
                 raise Error(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "

@@ -26,6 +26,10 @@ BYTES_MAX = 64 << 20
 FORMAT_BYTES_MAX = 1 << 16
 DEPTH_MAX = 1000
 MSGPACK_DEPTH_MAX = 16
+OPTIONS = {  # of cjson, with their defaults
+    "encode_max_depth": DEPTH_MAX, "decode_max_depth": DEPTH_MAX, "encode_invalid_numbers": False,
+    "encode_keep_buffer": True,
+}  # fmt: skip
 _BEGINS = (b",", b"[", b"{")  # of an element in JSON, at most
 _STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"', re.DOTALL)
 _ESCAPES = {  # the backslash first, as it is in the others
@@ -65,7 +69,7 @@ class Size:
 class Tables:
     """Table operations of the Lua runtime. `make` builds a table from (key, value) pairs; `pairs`
     lists those of a table, ignoring its metatable, the first ELEMENTS_MAX + 1 if it has more;
-    `null` is JSON's null."""
+    `null` is JSON's null. `options`: those of cjson that the script has set."""
 
     def __init__(
         self,
@@ -77,6 +81,10 @@ class Tables:
     ) -> None:
         self.make, self.is_table, self.pairs = make, is_table, pairs
         self.null, self.is_null = null, is_null
+        self.options: dict[str, int] = {}
+
+    def option(self, name: str) -> int:
+        return self.options.get(name, OPTIONS[name])
 
     def array_of(self, pairs: Sequence[tuple[Any, Any]]) -> list[Any] | None:
         """Return the values in order if the keys are 1 to n, else None."""
@@ -86,6 +94,20 @@ class Tables:
         if sorted(keys) != list(range(1, len(keys) + 1)):
             return None
         return [v for _, v in sorted(pairs)] if len(keys) == len(set(keys)) else None
+
+
+def _option(tables: Tables, name: str) -> Callable[..., Any]:
+    """Return a function of cjson that tells an option, and sets it if it gets a value."""
+
+    def option(value: Any = None, *_: Any) -> Any:
+        if value is not None:
+            is_depth = name.endswith("depth")
+            if is_depth and not 1 <= int(value) <= DEPTH_MAX:
+                raise Error(f"bad argument #1 to '{name}' (expected 1 to {DEPTH_MAX})")
+            tables.options[name] = int(value) if is_depth else value not in (False, b"off")
+        return tables.option(name)
+
+    return option
 
 
 def libraries(tables: Tables) -> dict[str, dict[str, Callable[..., Any]]]:
@@ -99,12 +121,15 @@ def libraries(tables: Tables) -> dict[str, dict[str, Callable[..., Any]]]:
         "cjson": {
             "encode": lambda value=None, *_: _encode(tables, value, 1, Size("JSON text")),
             "decode": lambda text=None, *_: _decode(tables, text),
+            **{name: _option(tables, name) for name in OPTIONS},
         },
         "bit": _BIT,
         "struct": {"pack": _pack, "unpack": _unpack, "size": _size},
         "cmsgpack": {
             "pack": lambda *values: _msgpack_all(tables, values),
-            "unpack": lambda text=None, *_: tuple(_unmsgpack_all(tables, text)),
+            "unpack": lambda text=None, *_: _unmsgpack_some(tables, text)[1:],
+            "unpack_one": lambda text=None, at=0, *_: _unmsgpack_some(tables, text, 1, at),
+            "unpack_limit": lambda *args: _unmsgpack_some(tables, *args[:3]),
         },
     }
 
@@ -122,20 +147,20 @@ def _text(value: Any, what: str) -> bytes:
 
 def _encode(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
     size.add()
-    if depth > DEPTH_MAX:
-        raise Error(f"Cannot serialise, excessive depth ({depth})")
     if value is None:
         return b"null"
     if isinstance(value, bool):
         return b"true" if value else b"false"
     if isinstance(value, int | float):
-        return _json_number(value)
+        return b"%.14g" % value if tables.option("encode_invalid_numbers") else _json_number(value)
     if isinstance(value, bytes):
         return _json_string(value, size)
     if not tables.is_table(value):
         if tables.is_null(value):
             return b"null"
         raise Error("Cannot serialise function: type not supported")
+    if depth > tables.option("encode_max_depth"):
+        raise Error(f"Cannot serialise, excessive nesting ({depth})")
     pairs = tables.pairs(value)
     size.expect(len(pairs))
     keys = [k for k, _ in pairs]
@@ -200,7 +225,7 @@ class _Pairs(list[tuple[str, Any]]):
 
 
 def _from_json(tables: Tables, value: Any, depth: int) -> Any:
-    if depth > DEPTH_MAX:
+    if isinstance(value, list) and depth > tables.option("decode_max_depth"):
         raise Error(f"Found too many nested data structures ({depth})")
     if value is None:
         return tables.null
@@ -382,7 +407,7 @@ def _msgpack_all(tables: Tables, values: Sequence[Any]) -> bytes:
 
 def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
     size.add(len(value) if isinstance(value, bytes) else 0)
-    if value is None or depth > MSGPACK_DEPTH_MAX:
+    if value is None:
         return b"\xc0"
     if isinstance(value, bool):
         return b"\xc3" if value else b"\xc2"
@@ -392,7 +417,7 @@ def _msgpack(tables: Tables, value: Any, depth: int, size: Size) -> bytes:
         return _msgpack_integer(int(value)) if whole else _msgpack_double(value)
     if isinstance(value, bytes):
         return _head(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
-    if not tables.is_table(value):
+    if not tables.is_table(value) or depth == MSGPACK_DEPTH_MAX:
         return b"\xc0"
     pairs = tables.pairs(value)
     size.expect(len(pairs))
@@ -439,16 +464,19 @@ def _msgpack_double(value: float) -> bytes:
     return b"\xcb" + struct.pack(">d", value)
 
 
-def _unmsgpack_all(tables: Tables, text: Any) -> list[Any]:
-    data, at, found = _text(text, "unpack"), 0, list[Any]()
+def _unmsgpack_some(tables: Tables, text: Any, most: Any = 0, start: Any = 0) -> tuple[Any, ...]:
+    """Return where the next value begins, or -1, and `most` values; 0: all."""
+    data, at, found = _text(text, "unpack"), int(start), list[Any]()
+    if not 0 <= at <= len(data) or most < 0:
+        raise Error(f"Invalid request to unpack with offset of {at} and limit of {int(most)}.")
     size = Size("unpacked value")
     try:
-        while at < len(data):
+        while at < len(data) and (not most or len(found) < most):
             value, at = _unmsgpack(tables, data, at, 0, size)
             found.append(value)
     except (IndexError, struct.error):
         raise Error("Missing bytes in input.") from None
-    return found
+    return at if at < len(data) else -1, *found
 
 
 _NUMBERS = {

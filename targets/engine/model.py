@@ -135,7 +135,7 @@ class CommandModel:
         self.bytes_kept = 0  # of the values in states
         self._slack_ms = slack_ms
         self._commands = commands_of(version)
-        self._shortest = version.since((7, 2), (8, 1))
+        self._shortest = version.since((7, 2), (7, 2))
         self._before_7 = not version.since((7, 0), (0, 0))  # keeps -0 as a score
 
     @property

@@ -15,7 +15,6 @@ from collections.abc import Collection
 from typing import Any, Final
 
 from targets.engine.state import State
-from targets.engine.values import Set
 
 # What these write to a stream that exists is no change for who watches it.
 _ON_GROUPS: Final = frozenset(
@@ -27,17 +26,11 @@ EMPTY_IF_ABSENT: Final = frozenset({"EXISTS", "LLEN", "HLEN", "SCARD", "ZCARD"})
 _DELETING: Final = frozenset({"DEL", "GETDEL", "UNLINK"})
 
 
-def unnoticed(
-    name: str, command: tuple[bytes, ...], keys: Collection[bytes], state: State
-) -> Collection[bytes]:
+def unnoticed(name: str, keys: Collection[bytes], state: State) -> Collection[bytes]:
     """Return the keys that a command may write without a change for who watches them. `state`: the
     one before the command."""
     if name in _ON_GROUPS:
         return [key for key in keys if key in state.values]
-    if name == "SMOVE":
-        held = state.values.get(command[2])
-        if isinstance(held, Set) and command[3] in held:
-            return command[2:3]
     return ()
 
 

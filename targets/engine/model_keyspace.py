@@ -123,7 +123,7 @@ class Keyspace:
         self._commands = commands_of(version)
         self._before = set(self.unknown)
         self._fields_expire = version.since((7, 4), (9, 0))
-        self._shortest = version.since((7, 2), (8, 1))
+        self._shortest = version.since((7, 2), (7, 2))
         self._slack_ms = slack_ms
 
     # --- operations
@@ -306,7 +306,7 @@ class Keyspace:
         """Execute a command as it is."""
         entry, seen = sent.entry, sent.seen
         spread = self._spread(sent.keys) + sent.lasted if entry.name in COUNTING else 0
-        same = unnoticed(entry.name, sent.command, sent.keys, self.state) if self.watches else ()
+        same = unnoticed(entry.name, sent.keys, self.state) if self.watches else ()
         call = Call(self.state, self._commands, Context(sent.called, _NO_CHANCE))
         reply = call.run(sent.command)
         if call.writes:

@@ -89,7 +89,7 @@ class Script(Call):
             command = (command[0], b"0", *command[2:], *_ALL)
         for key in list(self.state.values) if name in _ANY else keys:
             self._note(key)
-        same = unnoticed(name, command, keys, self.state)
+        same = unnoticed(name, keys, self.state)
         writes, self.writes = self.writes, {}
         reply = super().run(command)
         self.changed.update(key for key in self.writes if key not in same)

@@ -3,56 +3,28 @@
 from __future__ import annotations
 
 import sys
-from collections import deque
 from itertools import islice
 from typing import Any
 
+from targets.engine.encodings import is_integer
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.parsing import integer
 from targets.engine.resp import BadSyntax, Command, Error
-from targets.engine.values import Hash, Set, SortedSet, Stream, Value
+from targets.engine.values import Hash, SortedSet, Stream, Value
 
 COMMANDS: Commands = Commands()
 
 AT_TWO = (2, 2, 1)
-LISTPACK_BYTES_MAX = 64  # of an element, by Redis' default configuration
 SHARED_INTEGERS = 10_000
 
 add_container(COMMANDS, "OBJECT")
 add_container(COMMANDS, "MEMORY")
 
 
-def encoding(value: Value) -> bytes:
-    """Return the encoding that Redis 7.0 would choose for a value built anew."""
-    if isinstance(value, bytes):
-        if _is_integer(value):
-            return b"int"
-        return b"embstr" if len(value) <= 44 else b"raw"
-    if isinstance(value, deque):
-        return b"quicklist"
-    if isinstance(value, Set):
-        return b"intset" if len(value) <= 512 and all(map(_is_integer, value)) else b"hashtable"
-    if isinstance(value, Hash):
-        short = all(len(w) <= LISTPACK_BYTES_MAX for pair in value.items() for w in pair)
-        return b"listpack" if len(value) <= 512 and short else b"hashtable"
-    if isinstance(value, Stream):
-        return b"stream"
-    short = all(len(member) <= LISTPACK_BYTES_MAX for member in value)
-    return b"listpack" if len(value) <= 128 and short else b"skiplist"
-
-
-def _is_integer(word: bytes) -> bool:
-    try:
-        integer(word)
-    except Error:
-        return False
-    return True
-
-
 @COMMANDS.command("OBJECT|ENCODING", 3, "readonly", AT_TWO)
 def _encoding(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
-    return None if value is None else encoding(value)
+    return None if value is None else call.state.encodings.of(value, call.version)
 
 
 @COMMANDS.command("OBJECT|REFCOUNT", 3, "readonly", AT_TWO)
@@ -60,7 +32,7 @@ def _refcount(call: Call, cmd: Command) -> Any:
     value = call.peek(cmd[2])
     if value is None:
         return None
-    small = isinstance(value, bytes) and _is_integer(value) and 0 <= int(value) < SHARED_INTEGERS
+    small = isinstance(value, bytes) and is_integer(value) and 0 <= int(value) < SHARED_INTEGERS
     return 2**31 - 1 if small else 1
 
 

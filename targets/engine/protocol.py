@@ -10,8 +10,10 @@ import random
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from targets.engine.encodings import Encodings
 from targets.engine.resp import Command, Error
 from targets.engine.table import CommandSpec
+from targets.engine.version import Version
 
 # The time at which the effects of a log or a stream are applied: they contain absolute times, and
 # expired keys are deleted by a DEL of the primary, so at this time no key is expired.
@@ -24,6 +26,14 @@ class Message(NamedTuple):
     sharded: bool
     channel: bytes
     text: bytes
+
+
+class Event(NamedTuple):
+    """A keyspace notification. `kind`: its letter in `notify-keyspace-events`."""
+
+    kind: str
+    name: bytes
+    key: bytes
 
 
 class Blocked(NamedTuple):
@@ -40,11 +50,34 @@ class Blocked(NamedTuple):
 
 
 NO_MESSAGES: list[Message] = []  # never changed
+NO_EVENTS: list[Event] = []  # nor this
 
 
 def no_audience(sharded: bool, channel: bytes) -> int:
     """Return 0, the number of subscribers in a server without any."""
     return 0
+
+
+class Caller(Protocol):
+    """A server, as a script uses it that a client of it has called."""
+
+    def call(self, command: Command, run: Callable[[Command], Any], *, one_slot: bool) -> Any:
+        """Return the reply to a command of the script: what `run` returns for it, unless the server
+        refuses it, or executes it itself. `one_slot`: all keys of the script must be of one."""
+        ...
+
+    def may(self, command: Command) -> bool:
+        """Return whether the client may send a command; raises `Error` if there is no such."""
+        ...
+
+    @property
+    def pauses(self) -> bool:
+        """Whether the script has no limits of work and time, and calls `pause` instead."""
+        ...
+
+    def pause(self, *, wrote: bool) -> None:
+        """Let the server do other things for a moment; raises `Error` to end the script."""
+        ...
 
 
 class Context:
@@ -57,10 +90,12 @@ class Context:
     script or a transaction may still write, None for no limit; the engine subtracts from it.
     `audience`: returns the number of subscribers of (sharded, channel). `local`: returns whether a
     script may access a key, which may be stored elsewhere; None: it may access all.
+    `caller`: of a script; None: it may use all commands of the engine.
     """
 
     __slots__ = (
         "audience",
+        "caller",
         "deny",
         "local",
         "mask",
@@ -91,6 +126,7 @@ class Context:
         self.room = room
         self.audience = audience
         self.local: Callable[[bytes], bool] | None = None
+        self.caller: Caller | None = None
 
 
 class Outcome:
@@ -101,13 +137,17 @@ class Outcome:
     effect on every replica, with absolute times and no random choices. `reads`: every key that was
     looked up, also if it was absent or of the wrong type. `writes`: every key that changed; both
     are ordered sets, as keys of a dict. `whole`: the command accessed the whole key space (DBSIZE,
-    KEYS, FLUSHALL). `messages`: those that it published.
+    KEYS, FLUSHALL). `messages`: those that it published. `events`: its keyspace notifications, if
+    the engine was asked for them. `functions`: it has looked at the libraries of functions, or
+    changed them.
     """
 
-    __slots__ = ("effects", "messages", "reads", "reply", "whole", "writes")
+    __slots__ = ("effects", "events", "functions", "messages", "reads", "reply", "whole", "writes")
 
     reply: Any
     effects: list[Command]
+    events: list[Event]
+    functions: bool
     messages: list[Message]
     reads: dict[bytes, None]
     writes: dict[bytes, None]
@@ -119,7 +159,8 @@ class Outcome:
         self.messages = NO_MESSAGES
         self.reads = {}
         self.writes = {}
-        self.whole = False
+        self.whole = self.functions = False
+        self.events = NO_EVENTS
 
     def add(self, other: Outcome) -> None:
         """Add the outcome of another command of the same transaction, without its reply."""
@@ -128,6 +169,10 @@ class Outcome:
         self.reads.update(other.reads)
         self.writes.update(other.writes)
         self.whole = self.whole or other.whole
+        self.functions = self.functions or other.functions
+        if other.events:
+            self.events = self.events or []
+            self.events += other.events
 
 
 class KeySpace(Protocol):
@@ -239,6 +284,33 @@ class Movable(Protocol):
 
     def absorb(self, staged: Any) -> None:
         """Take over all keys of an engine that `staging` has returned."""
+        ...
+
+
+@runtime_checkable
+class Adjustable(Protocol):
+    """An engine that follows the settings of its server."""
+
+    def answer_as(self, version: Version) -> None:
+        """Have the commands and replies of a version, before the first command. Effects are applied
+        alike in all versions."""
+        ...
+
+    def adjust(self, encodings: Encodings, *, events: bool) -> None:
+        """`events`: whether outcomes have keyspace notifications."""
+        ...
+
+
+@runtime_checkable
+class Scripted(Protocol):
+    """An engine with scripts and functions."""
+
+    def may_write(self, command: Command) -> bool:
+        """Return whether a script or function may write, by its flags."""
+        ...
+
+    def scripts(self) -> tuple[int, int, int]:
+        """Return the numbers of cached scripts, of libraries, and of their functions."""
         ...
 
 

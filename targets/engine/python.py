@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from targets.engine import digest, rdb, rdb_file
 from targets.engine.commands import commands_of
+from targets.engine.encodings import Encodings
 from targets.engine.estimate import brief, work_of
-from targets.engine.execution import Call, Commands
+from targets.engine.events import Notifying
+from targets.engine.execution import Call
+from targets.engine.functions import library_of
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
 from targets.engine.resp import Command, Error
 from targets.engine.rewrite import rewritten
+from targets.engine.scripting import flags_of
+from targets.engine.scripts import may_write
+from targets.engine.served import served_by
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 from targets.engine.version import REFERENCE, Version
@@ -27,19 +34,58 @@ class PythonEngine:
         self,
         *,
         sharded: bool = False,
-        commands: Commands | None = None,
+        commands: Mapping[bytes, CommandSpec[Any]] | None = None,
         version: Version = REFERENCE,
         clock: Callable[[], int] | None = None,
     ) -> None:
-        commands = commands_of(version) if commands is None else commands
-        self.commands: Mapping[bytes, CommandSpec[Any]] = commands
-        self._table = commands
-        self.brief = brief(commands)
         self._state = State(sharded=sharded, version=version, clock=clock)
         self.keys: KeySpace = self._state
         self._values, self._expires = self._state.values, self._state.expires
         self._always = Context(NEVER_MS, random.Random(0))  # effects have no random choices
-        self._call = Call(self._state, commands, self._always)
+        self._use(commands_of(version) if commands is None else commands, Call)
+        self._applying = self._call
+
+    def _use(self, commands: Mapping[bytes, CommandSpec[Any]], kind: type[Call]) -> None:
+        self.commands = commands
+        self.brief = brief(commands)
+        self._call = kind(self._state, commands, self._always)
+
+    def answer_as(self, version: Version) -> None:
+        """Have the commands and replies of a version, before the first command."""
+        if version != self._state.version:
+            self._state.version = version
+            self._use(served_by(version), Call)
+
+    def adjust(self, encodings: Encodings, *, events: bool) -> None:
+        """`events`: whether outcomes have keyspace notifications."""
+        self._state.encodings = encodings
+        kind, before = Notifying if events else Call, self._applying
+        if type(before) is not kind:
+            self._use(self.commands, kind)
+            self._applying = kind(self._state, before.table, self._always)
+            self._applying.version = before.version
+
+    def may_write(self, command: Command) -> bool:
+        """Return whether a script or function may write, by its flags."""
+        name, text = command[0].upper(), command[1]
+        if name.endswith(b"_RO"):
+            return False
+        if name == b"FCALL":
+            library = library_of(self._state.libraries, text)
+            return library is None or may_write(library.functions[text.lower()].flags)
+        with suppress(Error):
+            source = text if name == b"EVAL" else self._state.scripts.get(text.lower(), b"")
+            return may_write(flags_of(source)[0])
+        return True
+
+    def scripts(self) -> tuple[int, int, int]:
+        """Return the numbers of cached scripts, of libraries, and of their functions."""
+        libraries = self._state.libraries.values()
+        return (
+            len(self._state.scripts),
+            len(libraries),
+            sum(len(its.functions) for its in libraries),
+        )
 
     def execute(self, command: Command, context: Context) -> Outcome:
         """Execute one command. Errors are replies."""
@@ -50,7 +96,7 @@ class PythonEngine:
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
         """Apply effects; the reply is None, or the `Error` of the first that can't be applied."""
-        call = self._call
+        call = self._applying
         call.begin(self._always)
         call.reply = None
         for effect in effects:
@@ -70,8 +116,10 @@ class PythonEngine:
         return work_of(self._state, command, spec)
 
     def clear(self) -> None:
-        """Delete all keys. Cached scripts stay, as in a resynchronization of Redis."""
+        """Delete all keys and functions. Cached scripts stay, as in a resynchronization of
+        Redis."""
         self._state.clear()
+        self._state.libraries.clear()
 
     def digest(self) -> bytes:
         """Return 40 hexadecimal digits, equal for equal data."""
@@ -95,8 +143,8 @@ class PythonEngine:
 
     def staging(self) -> PythonEngine:
         """Return a new, empty engine, for keys that nobody may see yet."""
-        state = self._state
-        return PythonEngine(sharded=state.sharded, commands=self._table, version=state.version)
+        call = self._applying
+        return PythonEngine(sharded=self._state.sharded, commands=call.table, version=call.version)
 
     def forget(self, keys: Iterable[bytes]) -> None:
         """Delete keys that have moved elsewhere, where they are stored."""

@@ -18,6 +18,7 @@ from typing import Final
 import anycrc
 
 from targets.engine import listpack
+from targets.engine.stream_groups import entries_up_to
 from targets.engine.streams import UINT64, append, new_block, wrapped
 from targets.engine.values import (
     FIRST_ID,
@@ -30,6 +31,7 @@ from targets.engine.values import (
     StreamId,
     Value,
 )
+from targets.engine.version import REFERENCE
 
 VERSION: Final = 10
 READABLE: Final = 11  # the newest version that can be read, Redis 7.2's
@@ -353,8 +355,12 @@ def _read_stream(kind: int, source: Reader) -> Stream:
     for _ in range(source.count()):
         name = source.string()
         last_delivered = source.length(), source.length()
-        read = source.length() if kind != STREAM_1 else (1 << 64) - 1
-        group = made.groups[name] = Group(last_delivered, read - (1 << 64) if read >> 63 else read)
+        read = (
+            source.length() if kind != STREAM_1 else entries_up_to(made, last_delivered, REFERENCE)
+        )
+        group = made.groups[name] = Group(
+            last_delivered, read - (1 << 64) if read >> 63 > 0 else read
+        )
         _read_pending(kind, source, group)
     return made
 
@@ -424,7 +430,12 @@ def _read_pending(kind: int, source: Reader, group: Group) -> None:
 def dump(obj: Value) -> bytes:
     """Return the payload of DUMP for a value."""
     kind, data = value(obj)
-    payload = bytes([kind]) + data + VERSION.to_bytes(2, "little")
+    return sealed(bytes([kind]) + data)
+
+
+def sealed(data: bytes) -> bytes:
+    """Return data followed by the version and a checksum, as `is_dump` wants them."""
+    payload = data + VERSION.to_bytes(2, "little")
     return payload + crc64(payload).to_bytes(8, "little")
 
 

@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from targets.engine import rdb
+from targets.engine import functions, rdb
 from targets.engine.rdb import Malformed, Reader
+from targets.engine.resp import Error
 from targets.engine.state import State
 
 _MAGIC: Final = b"REDIS"
 _AUX, _RESIZE, _EXPIRES_MS, _EXPIRES_S, _SELECT, _END = 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
-_FREQUENCY, _IDLE, _FUNCTION = 0xF9, 0xF8, 0xF5
+_FREQUENCY, _IDLE = 0xF9, 0xF8
 _CHUNK_BYTES: Final = 1 << 20
 
 
 def body(state: State) -> Iterator[bytes]:
-    """Yield the keys and the end marker in chunks of about a megabyte."""
-    made = bytearray()
+    """Yield functions, keys and the end marker in chunks of about a megabyte."""
+    made = bytearray(functions.encoded(state.libraries))
     if state.values:
         made += bytes([_SELECT, 0, _RESIZE])
         made += rdb.length(len(state.values)) + rdb.length(len(state.expires))
@@ -34,6 +35,11 @@ def body(state: State) -> Iterator[bytes]:
             made.clear()
     made.append(_END)
     yield bytes(made)
+
+
+def has_functions(body: bytes) -> bool:
+    """Return whether what `body` has yielded has libraries."""
+    return body[0] == functions.IN_RDB
 
 
 def assemble(body: bytes, auxiliary: Mapping[bytes, bytes]) -> bytes:
@@ -95,7 +101,9 @@ class Loader:
                 expires = source.millis()
             elif kind == _EXPIRES_S:
                 expires = 1000 * int.from_bytes(source.take(4), "little", signed=True)
-            elif kind < _FUNCTION:
+            elif kind == functions.IN_RDB:
+                _add_library(state, source.string())
+            elif kind < functions.IN_RDB:
                 key = source.string()
                 if key in state.values:
                     raise Malformed(f"a duplicate key before byte {source.at}")
@@ -125,8 +133,14 @@ class Loader:
         elif kind == _IDLE:
             source.length()
         else:
-            what = "a library of functions" if kind == _FUNCTION else f"an opcode {kind}"
-            raise Malformed(f"{what} is not supported, before byte {source.at}")
+            raise Malformed(f"an opcode {kind} is not supported, before byte {source.at}")
+
+
+def _add_library(state: State, code: bytes) -> None:
+    try:
+        functions.add(state.libraries, code, None, replace=False)
+    except Error as e:
+        raise Malformed(f"a library of functions can't be loaded: {e}") from e
 
 
 def read(data: bytes) -> tuple[State, dict[bytes, bytes]]:

@@ -58,6 +58,14 @@ class Encoded(bytes):
     """A reply that is encoded already, the same in both protocols."""
 
 
+class BigNumber(bytes):
+    """A number of any size, by its digits; a bulk string in RESP2."""
+
+
+class Verbatim(bytes):
+    """A text after its format, as in `txt:text`; a bulk string of the text in RESP2."""
+
+
 class Map(list[tuple[Any, Any]]):
     """A map of (field, value) pairs; a flat array in RESP2."""
 
@@ -132,6 +140,14 @@ def _formatted(reply: Formatted, protocol: int) -> bytes:
     return b",%s\r\n" % reply if protocol == 3 else _bulk(reply, 2)
 
 
+def _big_number(reply: BigNumber, protocol: int) -> bytes:
+    return b"(%s\r\n" % _one_line(reply) if protocol == 3 else _bulk(_one_line(reply), 2)
+
+
+def _verbatim(reply: Verbatim, protocol: int) -> bytes:
+    return b"=" + _bulk(reply, 3)[1:] if protocol == 3 else _bulk(reply[4:], 2)
+
+
 def _encoded(reply: Encoded, protocol: int) -> bytes:
     return reply
 
@@ -180,6 +196,8 @@ _ENCODERS: dict[type, Callable[[Any, int], bytes]] = {
     Double: _double,
     Formatted: _formatted,
     Encoded: _encoded,
+    BigNumber: _big_number,
+    Verbatim: _verbatim,
     Map: _map,
     ByName: _by_name,
     Pairs: _pairs,
@@ -226,8 +244,10 @@ def to_resp2(reply: Any, *, shortest: bool = False) -> Any:
         return int(reply)
     if kind is NilArray:
         return None
-    if kind is Formatted:
+    if kind is Formatted or kind is BigNumber:
         return bytes(reply)
+    if kind is Verbatim:
+        return reply[4:]
     if kind is ByName:
         return [[to_resp2(each, shortest=shortest) for each in pair] for pair in reply]
     if kind in (Map, Pairs):
@@ -249,7 +269,7 @@ def pack(command: Iterable[bytes]) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%s\r\n" % (len(w), w) for w in words])
 
 
-class _NotResp(Exception):
+class _NotResp(ValueError):
     """The input is not valid RESP."""
 
 
@@ -268,6 +288,11 @@ class RequestParser:
         self._word_bytes = 0  # their total size
         self._wanted = 0  # how many words it will have; 0: between commands
         self._length = -1  # of the word being read; -1: its header comes next
+
+    @property
+    def begun(self) -> bool:
+        """Whether a part of a command has come."""
+        return bool(self._wanted or self._buffer)
 
     def feed(self, data: bytes) -> list[Command]:
         """Parse more input; return the commands that it completes."""
@@ -337,7 +362,7 @@ class RequestParser:
             ):
                 raise _NotResp("unauthenticated multibulk length")
             self._wanted = _length(line, ARGUMENTS_MAX, "multibulk")
-        elif words := _inline(line.removesuffix(b"\r")):
+        elif words := split_line(line.removesuffix(b"\r")):
             commands.append(words)
 
 
@@ -357,8 +382,8 @@ _BLANKS = re.compile(rb"[ \t\r\n\0]+")
 _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
-def _inline(line: bytes) -> Command:
-    """Split a line into words, quoted as in a shell; raises `_NotResp` for unbalanced quotes."""
+def split_line(line: bytes) -> Command:
+    """Split a line into words, quoted as in a shell; raises ValueError for unbalanced quotes."""
     if b'"' not in line and b"'" not in line:
         return tuple(word for word in _BLANKS.split(line) if word)
     words: list[bytes] = []

@@ -30,6 +30,7 @@ class _Options(NamedTuple):
     pattern: bytes | None
     most: int
     kind: bytes | None
+    bare: bool  # names without their values or scores
 
     def fits(self, name: bytes) -> bool:
         return self.pattern is None or matches(name, self.pattern)
@@ -43,13 +44,15 @@ def _cursor(word: bytes) -> int:
     return int(word or b"0") % 2**64
 
 
-def _options(words: list[bytes], *, kinds: bool = False) -> _Options:
-    pattern, count, kind = None, 10, None
+def _options(words: list[bytes], *, kinds: bool = False, bare_by: bytes | None = None) -> _Options:
+    pattern, count, kind, bare = None, 10, None, False
     while words:
         word = words.pop(0).upper()
-        if not words:
+        if word == bare_by:
+            bare = True
+        elif not words:
             raise BadSyntax
-        if word == b"COUNT":
+        elif word == b"COUNT":
             count = integer(words.pop(0))
             if count < 1:
                 raise BadSyntax
@@ -59,7 +62,7 @@ def _options(words: list[bytes], *, kinds: bool = False) -> _Options:
             kind = words.pop(0).lower()
         else:
             raise BadSyntax
-    return _Options(pattern, count, kind)
+    return _Options(pattern, count, kind, bare)
 
 
 def _step(order: Sequence[bytes], cursor: int, count: int) -> tuple[int, Sequence[bytes]]:
@@ -87,13 +90,14 @@ def _scan(call: Call, cmd: Command) -> Any:
     return [b"%d" % after, found]
 
 
-def _scan_of(call: Call, cmd: Command, kind: type) -> Any:
-    """Return (next cursor or 0, names, the collection or None)."""
+def _scan_of(call: Call, cmd: Command, kind: type, bare_by: bytes | None = None) -> Any:
+    """Return (next cursor or 0, names, the collection; None if only names are wanted). `bare_by`:
+    the option for that."""
     cursor = _cursor(cmd[2])
     value = call.look(cmd[1], kind)
     if value is None:
         return 0, [], None
-    options = _options(list(cmd[3:]))
+    options = _options(list(cmd[3:]), bare_by=bare_by)
     names: Sequence[bytes] = (
         [member for _, member in value.order] if kind is SortedSet else list(value)
     )
@@ -105,7 +109,8 @@ def _scan_of(call: Call, cmd: Command, kind: type) -> Any:
         if after == 0:
             value.scanned = None
     present = value.scores if kind is SortedSet else value
-    return after, [name for name in names if name in present and options.fits(name)], value
+    found = [name for name in names if name in present and options.fits(name)]
+    return after, found, None if options.bare else value
 
 
 @COMMANDS.command("SSCAN", -3, "readonly", ONE)
@@ -116,12 +121,18 @@ def _sscan(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("HSCAN", -3, "readonly", ONE)
 def _hscan(call: Call, cmd: Command) -> Any:
-    after, fields, value = _scan_of(call, cmd, Hash)
+    bare_by = b"NOVALUES" if call.version.since((7, 4), (8, 0)) else None
+    after, fields, value = _scan_of(call, cmd, Hash, bare_by)
+    if value is None:
+        return [b"%d" % after, fields]
     return [b"%d" % after, [word for field in fields for word in (field, value[field])]]
 
 
 @COMMANDS.command("ZSCAN", -3, "readonly", ONE)
 def _zscan(call: Call, cmd: Command) -> Any:
-    after, members, value = _scan_of(call, cmd, SortedSet)
+    bare_by = b"NOSCORES" if call.version.since(valkey=(8, 0)) else None
+    after, members, value = _scan_of(call, cmd, SortedSet, bare_by)
+    if value is None:
+        return [b"%d" % after, members]
     pairs = [(member, number_text(value.scores[member])) for member in members]
     return [b"%d" % after, [word for pair in pairs for word in pair]]

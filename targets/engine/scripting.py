@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from targets.engine.execution import Call, Commands, add_container
-from targets.engine.parsing import integer
-from targets.engine.resp import OK, Command, Error
-from targets.engine.scripts import compiled, run_script
+from targets.engine.interpreter import SOURCE_BYTES_MAX, Interpreter, borrowed
+from targets.engine.parsing import NOT_AN_INTEGER, integer, printable
+from targets.engine.resp import OK, Command, Error, split_line
+from targets.engine.scripts import FLAGS, Run, Script
 from targets.engine.table import counted_keys
 
 COMMANDS: Commands = Commands()
 
-_NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
-_READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
+NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
+NOT_BUSY = "NOTBUSY No scripts in execution right now."
+RUNNING = "noscript stale skip_monitor no_mandatory_keys"  # the flags of what runs a script
 
 
 def script_sha(text: bytes) -> bytes:
@@ -22,68 +25,94 @@ def script_sha(text: bytes) -> bytes:
     return hashlib.sha1(text).hexdigest().encode()
 
 
-def _count(cmd: Command) -> int:
-    """Return the number of keys passed to a script."""
-    count = integer(cmd[2])
+def arguments(cmd: Command, wrong: str = NOT_AN_INTEGER) -> tuple[Command, Command]:
+    """Return the keys that are passed to a script or function, and its other arguments."""
+    count = integer(cmd[2], wrong)
     if count > len(cmd) - 3:
         raise Error("ERR Number of keys can't be greater than number of args")
     if count < 0:
         raise Error("ERR Number of keys can't be negative")
-    return count
+    return cmd[3 : 3 + count], cmd[3 + count :]
 
 
-def _eval_of(call: Call, text: bytes, cmd: Command) -> Any:
-    _count(cmd)
-    compiled(text)
-    call.state.scripts[script_sha(text)] = text
-    return _run(call, text, cmd)
+def first_line(text: bytes, wrong: str) -> tuple[Sequence[bytes], bytes]:
+    """Return the words of the `#!` line, and the text without them, with the same line numbers."""
+    line, found, rest = text.partition(b"\n")
+    try:
+        if found:
+            return split_line(line), found + rest
+    except ValueError:
+        pass
+    raise Error(wrong)
 
 
-def _run(call: Call, text: bytes, cmd: Command) -> Any:
-    count = _count(cmd)
-    return run_script(call, text, list(cmd[3 : 3 + count]), list(cmd[3 + count :]))
+def flags_of(text: bytes) -> tuple[Collection[bytes] | None, bytes]:
+    """Return the flags of a script, None if it has no `#!` line, and its code. Raises `Error`."""
+    if not text.startswith(b"#!"):
+        return None, text
+    (engine, *options), code = first_line(text, "ERR Invalid script shebang")
+    if engine != b"#!lua":
+        raise Error(f"ERR Unexpected engine in script shebang: {printable(engine)}")
+    flags: list[bytes] = []
+    for option in options:
+        if not option.startswith(b"flags="):
+            raise Error(f"ERR Unknown lua shebang option: {printable(option)}")
+        flags += option[6:].split(b",") if option[6:] else ()
+    for flag in flags:
+        if flag not in FLAGS:
+            raise Error(f"ERR Unexpected flag in script shebang: {printable(flag)}")
+    return flags, code
 
 
-def _by_sha(call: Call, cmd: Command) -> Any:
+def _loaded(call: Call, interpreter: Interpreter, text: bytes) -> Script:
+    """Compile a script, and keep it for EVALSHA."""
+    if len(text) > SOURCE_BYTES_MAX:
+        raise Error(f"ERR a script has at most {SOURCE_BYTES_MAX} bytes")
+    flags, code = flags_of(text) if call.version.since((7, 0), (0, 0)) else (None, text)
+    try:
+        body = interpreter.compiled(code, b"user_script")
+    except Error as e:
+        raise Error(f"ERR Error compiling script (new function): {e}") from None
+    sha = script_sha(text)
+    call.state.scripts[sha] = text
+    return Script(body, sha, flags, is_function=False)
+
+
+def _run(call: Call, text: bytes, cmd: Command, *, read_only: bool = False) -> Any:
+    keys, argv = arguments(cmd)
+    with borrowed() as interpreter:
+        script = _loaded(call, interpreter, text)
+        return Run(call, interpreter, script).reply(keys, argv, read_only=read_only)
+
+
+def _by_sha(call: Call, cmd: Command) -> bytes:
     if len(cmd[1]) != 40:
-        raise Error(_NO_SCRIPT)
-    _count(cmd)
+        raise Error(NO_SCRIPT)
+    arguments(cmd)
     text = call.state.scripts.get(cmd[1].lower())
     if text is None:
-        raise Error(_NO_SCRIPT)
-    return _run(call, text, cmd)
+        raise Error(NO_SCRIPT)
+    return text
 
 
-def _read_only(call: Call, run: Any, *args: Any) -> Any:
-    """Run a script whose writes are refused."""
-    before, call.deny = call.deny, call.deny or _READ_ONLY
-    try:
-        return run(call, *args)
-    finally:
-        call.deny = before
-
-
-_FLAGS = "noscript stale skip_monitor no_mandatory_keys"
-
-
-@COMMANDS.command("EVAL", -3, _FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVAL", -3, RUNNING, movable=counted_keys(2))
 def _eval(call: Call, cmd: Command) -> Any:
-    return _eval_of(call, cmd[1], cmd)
+    return _run(call, cmd[1], cmd)
 
 
-@COMMANDS.command("EVALSHA", -3, _FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA", -3, RUNNING, movable=counted_keys(2))
 def _evalsha(call: Call, cmd: Command) -> Any:
-    return _by_sha(call, cmd)
+    return _run(call, _by_sha(call, cmd), cmd)
 
 
-@COMMANDS.command("EVAL_RO", -3, "readonly " + _FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVAL_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
 def _eval_ro(call: Call, cmd: Command) -> Any:
-    return _read_only(call, _eval_of, cmd[1], cmd)
+    return _run(call, cmd[1], cmd, read_only=True)
 
 
-@COMMANDS.command("EVALSHA_RO", -3, "readonly " + _FLAGS, movable=counted_keys(2))
+@COMMANDS.command("EVALSHA_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
 def _evalsha_ro(call: Call, cmd: Command) -> Any:
-    return _read_only(call, _by_sha, cmd)
+    return _run(call, _by_sha(call, cmd), cmd, read_only=True)
 
 
 add_container(COMMANDS, "SCRIPT")
@@ -91,10 +120,8 @@ add_container(COMMANDS, "SCRIPT")
 
 @COMMANDS.command("SCRIPT|LOAD", 3, "noscript stale")
 def _script_load(call: Call, cmd: Command) -> Any:
-    compiled(cmd[2])
-    sha = script_sha(cmd[2])
-    call.state.scripts[sha] = cmd[2]
-    return sha
+    with borrowed() as interpreter:
+        return _loaded(call, interpreter, cmd[2]).name
 
 
 @COMMANDS.command("SCRIPT|EXISTS", -3, "noscript")
@@ -112,4 +139,5 @@ def _script_flush(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("SCRIPT|KILL", 2, "noscript allow_busy")
 def _script_kill(call: Call, cmd: Command) -> Any:
-    raise Error("NOTBUSY No scripts in execution right now.")
+    """While a script runs the engine executes nothing else: then its server answers this."""
+    raise Error(NOT_BUSY)

@@ -1,274 +1,210 @@
-"""Lua scripts (EVAL), on Lua 5.1 as in Redis.
+"""A run of a script or a function: the commands that it calls, its flags, and how long it may take.
 
-The environment is built from a list of harmless functions, since lupa exposes `python.eval`, `io`
-and `os`. Random numbers come from the call's generator, and addresses are hidden.
-
-A script fails when it has taken UNITS_MAX units of work or SECONDS_MAX seconds, or needs more than
-MEMORY_BYTES_MAX. A unit is an instruction, or 16 bytes that a function in C handles. Lua can't
-interrupt such functions, so those that may take long are replaced, see `lua/`.
+It fails when it has taken UNITS_MAX units of work or SECONDS_MAX seconds, unless its server can do
+other things meanwhile: then it pauses after every PAUSE_UNITS, and the server decides when it ends.
+Random numbers come from the call's generator.
 """
 
 from __future__ import annotations
 
-import hashlib
-import math
-import struct
-from collections.abc import Callable
-from functools import lru_cache
-from importlib import resources
-from itertools import islice
-from typing import Any
-
-from lupa import lua51
+import random
+from collections.abc import Collection, Sequence
+from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
-from targets.engine.lua_libraries import ELEMENTS_MAX, Size, Tables, libraries
-from targets.engine.parsing import INT64
-from targets.engine.resp import Command, Error, Simple, to_resp2
-from targets.engine.table import find
+from targets.engine.interpreter import Interpreter
+from targets.engine.lua_values import Result, to_lua
+from targets.engine.resp import Command, Error, to_resp2
+from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
 
 UNITS_MAX = 10_000_000
 SECONDS_MAX = 4.0
-MEMORY_BYTES_MAX = 128 << 20  # of the interpreter
-GARBAGE_BYTES_MAX = MEMORY_BYTES_MAX // 4  # with more, the next script gets a new interpreter
-SOURCE_BYTES_MAX = 1 << 20
-STEPS_MAX = 1e8  # of a pattern, to be tried by the functions in C
-DEPTH_MAX = 100  # of nested tables in a reply
-_SOURCES = {
-    name: resources.files("targets.engine").joinpath(f"lua/{name}.lua").read_bytes()
-    for name in ("bounds", "patterns", "environment", "functions")
+PAUSE_UNITS = 100_000
+PAUSE_NS = 10_000_000  # as commands take time and few units
+FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
+
+_READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
+_NO_TEXT = Error("ERR Lua redis lib command arguments must be strings or integers")
+_OF_VALKEY_8: Final = {
+    str(_NO_TEXT): "ERR Command arguments must be strings or integers",
+    str(UNKNOWN_IN_SCRIPT): "ERR Unknown command called from script",
+    str(WRONG_NUMBER_IN_SCRIPT): "ERR Wrong number of args calling command from script",
 }
 
 
-def _no_attributes(thing: Any, name: Any, setting: bool) -> Any:
-    raise AttributeError("scripts may not access attributes of Python objects")
+class Script(NamedTuple):
+    """`body`: its function in Lua. `name`: a SHA-1, or that of a function. `flags`: None for a
+    script without a `#!` line, which may do anything."""
+
+    body: Any
+    name: bytes
+    flags: Collection[bytes] | None
+    is_function: bool
 
 
-class _Libraries:
-    """Calls `lua_libraries` for scripts; returns (True, results…) or (False, error)."""
-
-    def __init__(self) -> None:
-        self._known: dict[str, dict[str, Any]] = {}
-
-    def bind(self, lua: Any, null: Any) -> None:
-        """Set the runtime to which the functions belong."""
-        tables = Tables(
-            make=lambda pairs: lua.table_from(dict(pairs)),
-            is_table=lambda value: lua51.lua_type(value) == "table",
-            pairs=lambda table: list(islice(table.items(), ELEMENTS_MAX + 1)),
-            null=null,
-            is_null=lambda value: lua51.lua_type(value) == "userdata",
-        )
-        self._known = libraries(tables)
-
-    def __call__(self, library: bytes, name: bytes, *args: Any) -> tuple[Any, ...]:
-        try:
-            found = self._known[library.decode()][name.decode()](*args)
-        except Error as e:
-            return False, str(e).encode()
-        except (TypeError, ValueError, OverflowError, RecursionError, struct.error):
-            return False, b"bad argument to '%s'" % name
-        return (True, *found) if isinstance(found, tuple) else (True, found)
+def may_write(flags: Collection[bytes] | None) -> bool:
+    return flags is None or b"no-writes" not in flags
 
 
-class _Interpreter:
-    """A Lua runtime for many scripts; each run has a new environment.
-
-    `interrupted`: by what Python code was interrupted that Lua had called, as by Ctrl-C or a limit
-    of time. To Lua it is an error of the script, which `pcall` catches: so it is raised afterwards.
-    """
-
-    def __init__(self) -> None:
-        self.interrupted: BaseException | None = None
-        self.clock: Callable[[], int] | None = None  # of the run, in nanoseconds
-        self.lua = lua51.LuaRuntime(
-            encoding=None,
-            register_eval=False,
-            register_builtins=False,
-            unpack_returned_tuples=True,
-            attribute_filter=_no_attributes,
-            max_memory=MEMORY_BYTES_MAX,
-        )
-        self._lift()
-        library = _Libraries()
-        python = map(self.callback, (self._spent_s, self._lift, self._set))
-        begin, finish, outside, spend = self._load(
-            "bounds", UNITS_MAX, SECONDS_MAX, MEMORY_BYTES_MAX, *python
-        )
-        self.compile, self.run, self.rawget, null = self._load(
-            "environment", self.callback(library), begin, finish, outside
-        )
-        self._load("functions", STEPS_MAX, spend, *self._load("patterns"))
-        library.bind(self.lua, null)
-
-    def callback(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a function for Lua, of which an interruption is not lost."""
-
-        def call(*args: Any) -> Any:
-            try:
-                return function(*args)
-            except Exception:
-                raise
-            except BaseException as e:
-                self.interrupted = e
-                raise
-
-        return call
-
-    def _load(self, name: str, *args: Any) -> Any:
-        load = self.lua.eval(b"function(text, name) return assert(loadstring(text, name)) end")
-        return load(_SOURCES[name], f"={name}".encode())(*args)
-
-    def _spent_s(self) -> float:
-        return 0.0 if self.clock is None else self.clock() / 1e9
-
-    # The bound of memory holds only while a script runs: elsewhere Lua, which then can't raise an
-    # error, would end the process.
-
-    def _lift(self) -> None:
-        self.lua.set_max_memory(0)
-
-    def _set(self) -> None:
-        self.lua.set_max_memory(MEMORY_BYTES_MAX)
-
-
-@lru_cache(maxsize=1)
-def _interpreter() -> _Interpreter:
-    return _Interpreter()
-
-
-@lru_cache(maxsize=1000)
-def compiled(text: bytes) -> Any:
-    """Return a script as a Lua function; raises `Error` if it does not compile."""
-    if len(text) > SOURCE_BYTES_MAX:
-        raise Error(f"ERR a script has at most {SOURCE_BYTES_MAX} bytes")
-    made = _interpreter().compile(text)
-    if isinstance(made, tuple):
-        why = made[1].decode("utf-8", "surrogateescape")
-        raise Error(f"ERR Error compiling script (new function): {why}")
-    return made
-
-
-def forget() -> None:
-    """Begin anew, with another interpreter."""
-    _interpreter.cache_clear()
-    compiled.cache_clear()
-
-
-def run_script(call: Call, text: bytes, keys: list[bytes], argv: list[bytes]) -> Any:
-    """Run a script and return its reply; raises `Error`. Its effects are added to the call's,
-    wrapped in MULTI and EXEC if there are several."""
-    interpreter, function = _interpreter(), compiled(text)
-    lua, clock = interpreter.lua, call.state.clock
-    before, began = len(call.effects), 0 if clock is None else clock()
-
-    def raw(*words: Any) -> Any:
-        try:
-            if clock is not None and clock() - began > SECONDS_MAX * 1e9:
-                raise Error("ERR script ran for too long")
-            command = tuple(_word(w) for w in words)
-            if not command:
-                raise Error("ERR Please specify at least one argument for this redis lib call")
-            if call.context.local is not None:
-                _check_local(call, command, call.context.local)
-            return _to_lua(lua, to_resp2(call.run(command)))
-        except Error as e:
-            return _to_lua(lua, e)
-
-    def random() -> float:
-        return call.context.rng.getrandbits(53) / 2**53
-
-    call.in_script, interpreter.clock, interpreter.interrupted = True, clock, None
-    functions = map(interpreter.callback, (raw, random))
-    try:
-        done, reply = interpreter.run(function, lua.table(*keys), lua.table(*argv), *functions)
-        if interpreter.interrupted is not None:
-            raise interpreter.interrupted
-        if not done:
-            raise Error(_why(reply, text))
-        return _from_lua(reply, DEPTH_MAX, Size("ERR reply"))
-    finally:
-        call.in_script = False
-        effects = call.effects[before:]
-        if len(effects) > 1:
-            call.effects[before:] = [(b"MULTI",), *effects, (b"EXEC",)]
-        if lua.get_memory_used() > GARBAGE_BYTES_MAX:
-            forget()
-
-
-def _check_local(call: Call, command: Command, local: Callable[[bytes], bool]) -> None:
-    """Raise `Error` if a key of a command may be stored elsewhere."""
-    spec = find(call.table, command)
-    if spec is not None and spec.fits(command) and not all(map(local, spec.keys_of(command))):
-        raise Error("ERR Script attempted to access a non local key in a cluster node")
-
-
-def _word(value: Any) -> bytes:
-    if isinstance(value, bytes):
-        return value
-    if isinstance(value, int | float) and not isinstance(value, bool):
-        return b"%.17g" % value
-    raise Error("ERR Lua redis lib command arguments must be strings or integers")
-
-
-def _get(table: Any, key: Any) -> Any:
-    """Return a table's own field by rawget: its metatable may contain a script's functions."""
-    return _interpreter().rawget(table, key)
-
-
-def _why(raised: Any, text: bytes) -> str:
-    """Return the text of an error that a script raised, with its position."""
-    if lua51.lua_type(raised) != "table":
-        return "ERR not enough memory" if b"not enough memory" in raised else f"ERR {raised!r}"
-    err, at = _get(raised, b"err"), _get(raised, b"at")
-    message = (
-        err.decode("utf-8", "surrogateescape") if isinstance(err, bytes) else "ERR unknown error"
+def why(interpreter: Interpreter, raised: Any) -> tuple[str, str | None]:
+    """Return the text of an error that Lua code has raised, and its place if that is known."""
+    if not interpreter.tables.is_table(raised):
+        lacks = b"not enough memory" in raised
+        return "ERR not enough memory" if lacks else f"ERR {raised!r}", ""
+    text, at = interpreter.field(raised, b"err"), interpreter.field(raised, b"at")
+    return (
+        text.decode("utf-8", "surrogateescape") if isinstance(text, bytes) else "ERR unknown error",
+        at.decode("utf-8", "replace") if isinstance(at, bytes) else None,
     )
-    if not isinstance(at, bytes):
-        return message
-    sha = hashlib.sha1(text).hexdigest()
-    return f"{message} script: {sha}, on @{at.decode('utf-8', 'replace')}."
 
 
-def _to_lua(lua: Any, reply: Any) -> Any:
-    if reply is None:
-        return False
-    if isinstance(reply, Simple):
-        return lua.table_from({b"ok": bytes(reply)})
-    if isinstance(reply, Error):
-        return lua.table_from({b"err": str(reply).encode("utf-8", "surrogateescape")})
-    if isinstance(reply, list):
-        return lua.table(*[_to_lua(lua, each) for each in reply])
-    return reply
+class Run:
+    """One run; also its `Budget`."""
 
+    def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
+        self._call, self._interpreter, self._script = call, interpreter, script
+        self._caller = caller = call.context.caller
+        self._pauses = caller is not None and caller.pauses
+        self.units = PAUSE_UNITS if self._pauses else UNITS_MAX
+        self._clock = clock = call.state.clock
+        self._since_ns = 0 if clock is None else clock()  # the beginning, or the last pause
+        self._before = len(call.effects)
+        self._ended: Error | None = None
+        self._wrote = False  # more than the deletions of expired keys
+        self._protocol = 2
+        self._rng = call.context.rng
 
-def _from_lua(value: Any, depth: int, size: Size) -> Any:
-    """Return a reply; raises `Error` if it is too big."""
-    if isinstance(value, bool) or value is None:
-        return 1 if value else None
-    if isinstance(value, int | float):
-        return _to_integer(value)
-    if isinstance(value, bytes):
-        size.add(len(value))
-        return value
-    if lua51.lua_type(value) != "table":
+    def reply(self, keys: Sequence[bytes], argv: Sequence[bytes], *, read_only: bool) -> Any:
+        """Run the script and return its reply; raises `Error`. Its effects are added to the call's,
+        wrapped in MULTI and EXEC if there are several."""
+        call, script, lua = self._call, self._script, self._interpreter.lua
+        self._check_flags(read_only=read_only)
+        deny, may_block = call.deny, call.context.may_block
+        call.in_script, call.context.may_block = True, False
+        if read_only or not may_write(script.flags):
+            call.deny = deny or _READ_ONLY
+        try:
+            given = lua.table(*keys), lua.table(*argv), script.is_function
+            done, result = self._interpreter.run(
+                script.body, call.version, self, given, self._command, self._ask
+            )
+            if not done or self._ended is not None:
+                raise self._failure(result)
+            return Result(self._interpreter, self._protocol).of(result)
+        finally:
+            call.deny, call.in_script, call.context.may_block = deny, False, may_block
+            effects = call.effects[self._before :]
+            if len(effects) > 1:
+                call.effects[self._before :] = [(b"MULTI",), *effects, (b"EXEC",)]
+
+    def _check_flags(self, *, read_only: bool) -> None:
+        flags, call = self._script.flags, self._call
+        if flags is None:
+            return
+        if b"no-cluster" in flags and call.state.sharded:
+            raise Error("ERR Can not run script on cluster, 'no-cluster' flag is set.")
+        if may_write(flags) and read_only:
+            raise Error("ERR Can not execute a script with write flag using *_ro command.")
+        if may_write(flags) and call.deny is not None:
+            raise call.deny
+
+    def _failure(self, raised: Any) -> Error:
+        script = self._script
+        if self._ended is not None:
+            return self._ended
+        text, at = why(self._interpreter, raised)
+        if at is None:  # after a tail call the line is unknown
+            at = "user_function:1" if script.is_function else "user_script:1"
+        name = script.name.decode("utf-8", "surrogateescape")
+        return Error(f"{text} script: {name}, on @{at}." if at else text)
+
+    # --- the budget
+
+    def more(self) -> int:
+        if self._ended is not None:
+            return 0
+        if self._caller is None or not self._pauses:
+            self._ended = Error("ERR script ran for too long")
+            return 0
+        try:
+            self._caller.pause(wrote=self._wrote)
+        except Error as e:
+            self._ended = e
+        self._since_ns = 0 if self._clock is None else self._clock()
+        return PAUSE_UNITS
+
+    def is_over(self) -> bool:
+        most_ns = PAUSE_NS if self._pauses else SECONDS_MAX * 1e9
+        if self._clock is not None and self._clock() - self._since_ns > most_ns:
+            self.more()
+        return self._ended is not None
+
+    # --- what the script calls
+
+    def _command(self, table: Any) -> Any:
+        call, flags, words = self._call, self._script.flags, tuple(table.values())
+        try:
+            if self._ended is not None:
+                raise self._ended
+            self._check_words(words)
+            if self._caller is None:
+                reply = self._execute(words)
+            else:
+                one_slot = flags is not None and b"allow-cross-slot-keys" not in flags
+                reply = self._caller.call(words, self._execute, one_slot=one_slot)
+        except Error as e:
+            reply = e
+        if isinstance(reply, Error) and call.version.since(valkey=(8, 0)):
+            reply = Error(_OF_VALKEY_8.get(str(reply), str(reply)))
+        if self._protocol == 2:
+            reply = to_resp2(reply, shortest=call.version.since((7, 2), (7, 2)))
+        return to_lua(self._interpreter.lua, reply, self._protocol)
+
+    @staticmethod
+    def _check_words(words: Sequence[Any]) -> None:
+        if not words:
+            raise Error("ERR Please specify at least one argument for this redis lib call")
+        if False in words:
+            raise _NO_TEXT
+
+    def _execute(self, command: Command) -> Any:
+        call, local = self._call, self._call.context.local
+        spec = None if local is None else find(call.table, command)
+        if local and spec and spec.fits(command) and not all(map(local, spec.keys_of(command))):
+            return Error("ERR Script attempted to access a non local key in a cluster node")
+        before = len(call.effects)
+        reply = call.run(command)
+        if len(call.effects) > before and not self._wrote:
+            spec = find(call.table, command)
+            self._wrote = spec is not None and "readonly" not in spec.flags
+        return reply
+
+    def _ask(self, table: Any) -> Any:
+        what, *words = table.values()
+        try:
+            return self._answer(what, tuple(words))
+        except Error as e:
+            return to_lua(self._interpreter.lua, e, 2)
+
+    def _answer(self, what: bytes, words: Command) -> Any:
+        match what:
+            case b"random":
+                return self._rng.getrandbits(53) / 2**53
+            case b"seed":
+                self._rng = random.Random(words[0])
+            case b"clock":
+                return 0.0 if self._clock is None else self._clock() / 1e9
+            case b"setresp":
+                if words not in ((b"2",), (b"3",)):
+                    raise Error("ERR RESP version must be 2 or 3.")
+                self._protocol = int(words[0])
+            case b"set_repl":  # and all effects are logged, or a failover would lose them
+                if words not in ((b"0",), (b"1",), (b"2",), (b"3",)):
+                    raise Error(
+                        "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or "
+                        "REPL_NONE."
+                    )
+            case b"may":
+                self._check_words(words)
+                return self._caller is None or self._caller.may(words)
         return None
-    if depth == 0:
-        return Error("ERR reached lua stack limit")
-    err, ok = _get(value, b"err"), _get(value, b"ok")
-    if isinstance(err, bytes):
-        return Error(err.decode("utf-8", "surrogateescape"))
-    if isinstance(ok, bytes):
-        return Simple(ok)
-    replies: list[Any] = []
-    while (each := _get(value, len(replies) + 1)) is not None:
-        size.add()
-        replies.append(_from_lua(each, depth - 1, size))
-    return replies
-
-
-def _to_integer(value: float) -> int:
-    """Convert like a cast in C on x86: a number out of range becomes the smallest integer."""
-    if math.isnan(value) or not -INT64 <= value < INT64:
-        return -INT64
-    return int(value)

@@ -119,8 +119,9 @@ def _smove(call: Call, cmd: Command) -> Any:
         return 1
     _remove(call, cmd[1], value, [cmd[3]])
     into = Set() if into is None else into
-    into[cmd[3]] = None
-    call.put(cmd[2], into)
+    if cmd[3] not in into:
+        into[cmd[3]] = None
+        call.put(cmd[2], into)
     return 1
 
 

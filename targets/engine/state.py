@@ -5,11 +5,13 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from typing import Any
 from zlib import crc32
 
 from sortedcontainers import SortedKeyList
 
-from targets.engine.values import Value
+from targets.engine.encodings import DEFAULT, Encodings
+from targets.engine.values import Library, Value
 from targets.engine.version import REFERENCE, Version
 
 STALE_ENDS_MAX = 1000
@@ -22,7 +24,8 @@ class State:
     `expires`: when keys expire, in milliseconds since 1970. `scripts`: sources by SHA-1. `sharded`:
     other keys may be stored elsewhere, so commands must not access keys they do not name.
     `version`: of the server whose answers commands give. `clock`: by which scripts are ended, in
-    nanoseconds; None: they are ended by the work that they do alone.
+    nanoseconds; None: they are ended by the work that they do alone. `libraries`: of functions, by
+    name. `interpreters`: that of these functions, once one was called.
     """
 
     values: dict[bytes, Value] = field(default_factory=dict)
@@ -31,6 +34,9 @@ class State:
     sharded: bool = False
     version: Version = REFERENCE
     clock: Callable[[], int] | None = None
+    libraries: dict[bytes, Library] = field(default_factory=dict)
+    interpreters: list[Any] = field(default_factory=list)
+    encodings: Encodings = DEFAULT
     _hashed: SortedKeyList[bytes] | None = None
     _ends: list[tuple[int, bytes]] = field(default_factory=list)  # a heap, with stale entries
 
@@ -102,7 +108,7 @@ class State:
         return self._hashed
 
     def clear(self) -> None:
-        """Delete all keys; scripts stay."""
+        """Delete all keys; scripts and functions stay."""
         self.values.clear()
         self.expires.clear()
         self._ends.clear()

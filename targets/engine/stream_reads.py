@@ -61,12 +61,15 @@ def read_keys(cmd: Command) -> Sequence[bytes]:
     return ()
 
 
-def _reading(cmd: Command, *, in_group: bool) -> _Reading:
+def _reading(call: Call, cmd: Command, *, in_group: bool) -> _Reading:
     block_ms, most, group, acknowledge = None, 0, None, True
     i = 1
     while i < len(cmd):
         word, more = cmd[i].upper(), len(cmd) - i - 1
         if word == b"BLOCK" and more:
+            if call.in_script and not call.version.since((7, 2), (7, 2)):
+                name = printable(cmd[0])
+                raise Error(f"ERR {name} command is not allowed with BLOCK option from scripts")
             i += 1
             block_ms = integer(cmd[i], NOT_A_TIMEOUT)
             if block_ms < 0:
@@ -90,8 +93,11 @@ def _reading(cmd: Command, *, in_group: bool) -> _Reading:
         i += 1
     rest = cmd[i + 1 :]
     if len(rest) % 2:
+        name, sign = "XREAD", "$"
+        if call.version.since((7, 2), (7, 2)):
+            name, sign = ("'xreadgroup'", ">") if in_group else ("'xread'", "$")
         raise Error(
-            "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be "
+            f"ERR Unbalanced {name} list of streams: for each stream key an ID or '{sign}' must be "
             "specified."
         )
     if not rest:
@@ -108,13 +114,13 @@ def _only(option: str) -> str:
 
 @COMMANDS.command("XREAD", -4, "readonly blocking", movable=read_keys)
 def _xread(call: Call, cmd: Command) -> Any:
-    o = _reading(cmd, in_group=False)
+    o = _reading(call, cmd, in_group=False)
     starts = []
     for key, word in zip(o.keys, o.ids, strict=True):
         stream = call.awaited(key, Stream)
         if word == b"$":
             starts.append(FIRST_ID if stream is None else stream.last_id)
-        elif word == b"+" and call.version.since((7, 4), (8, 1)):
+        elif word == b"+" and call.version.since((7, 4), (8, 0)):
             starts.append(_before_the_last(call, stream))
         elif word == b">":
             raise Error(
@@ -139,7 +145,9 @@ def _xread(call: Call, cmd: Command) -> Any:
 def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
     """Return the id after which XREAD with + begins: it shows the last entry, or, except in Redis
     8.2, nothing if that was deleted."""
-    if stream is None or not len(stream):
+    if stream is None:
+        return FIRST_ID
+    if not len(stream):
         return LAST_ID
     if stream.top_id != stream.last_id and not call.version.since((8, 2)):
         return stream.last_id
@@ -158,14 +166,16 @@ def _wait(call: Call, o: _Reading, ids: Sequence[bytes], cmd: Command) -> Any:
 
 @COMMANDS.command("XREADGROUP", -7, "write blocking", movable=read_keys)
 def _xreadgroup(call: Call, cmd: Command) -> Any:
-    o = _reading(cmd, in_group=True)
+    o = _reading(call, cmd, in_group=True)
     assert o.group is not None
     name, consumer = o.group
     starts: list[StreamId | None] = []  # None: entries new to the group
     for key, word in zip(o.keys, o.ids, strict=True):
         stream = call.awaited(key, Stream)
         if stream is None or name not in stream.groups:
-            if call.context.resumed:
+            if call.version.since((7, 2), (7, 2)):
+                call.look(key, Stream)
+            elif call.context.resumed:
                 raise STREAM_GONE if stream is None else GROUP_GONE
             raise Error(
                 f"NOGROUP No such key '{printable(key)}' or consumer group '{printable(name)}' in "
@@ -184,7 +194,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
         stream = call.look(key, Stream)
         group = stream.groups[name]
         nothing = start is None and stream.top_id <= group.last_id
-        if nothing and not call.version.since((7, 2), (8, 1)):
+        if nothing and not call.version.since((7, 2), (7, 2)):
             continue
         new = mark_seen(call, group, consumer)
         if nothing:

@@ -1,6 +1,6 @@
 """Commands on streams: entries, ranges, trimming. Consumer groups are in `stream_groups`.
 
-Redis keeps entries in nodes of limited size (`BLOCK_ENTRIES_MAX`, `BLOCK_BYTES_MAX`), and `XTRIM …
+Redis keeps entries in nodes of limited size (`stream-node-max-entries`, `-bytes`), and `XTRIM …
 MAXLEN ~ 120` removes whole nodes only: of 250 small entries 100, not 130. Clients see that number,
 so `Block` has the bounds of each node, and new entries are measured as t_stream.c of Redis
 serializes them. Exact trimming would be right by the documentation of `~`, but not what Redis
@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from targets.engine import listpack
+from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
@@ -27,8 +28,7 @@ COMMANDS: Commands = Commands()
 
 BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
-BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX = 4096, 100  # stream-node-max-bytes, stream-node-max-entries
-TRIMMED_AT_ONCE = 100 * BLOCK_ENTRIES_MAX
+TRIMMED_AT_ONCE = 100  # blocks
 
 # --- ids
 
@@ -132,14 +132,18 @@ def new_block(first: StreamId, names: tuple[bytes, ...]) -> Block:
 
 
 def append(
-    stream: Stream, entry_id: StreamId, fields: tuple[bytes, ...], into: Block | None = None
+    stream: Stream,
+    entry_id: StreamId,
+    fields: tuple[bytes, ...],
+    into: Block | None = None,
+    limits: Encodings = DEFAULT,
 ) -> None:
     """Append an entry to the block `into`, or else to the last block or, if full, to a new one."""
     block = into
     if block is None and stream.blocks:
         block = stream.blocks[-1]
-        full = block.size + sum(map(len, fields)) >= BLOCK_BYTES_MAX
-        block = None if full or block.live >= BLOCK_ENTRIES_MAX else block
+        full = 0 < limits.stream_node_max_bytes <= block.size + sum(map(len, fields))
+        block = None if full or 0 < limits.stream_node_max_entries <= block.live else block
     if block is None:
         block = new_block(entry_id, fields[::2])
         stream.blocks.append(block)
@@ -243,7 +247,8 @@ def _options(call: Call, cmd: Command, *, adding: bool) -> _Adding:
         raise BadSyntax("ERR syntax error, XTRIM must be called with a trimming strategy")
     if limit is not None and not approximate:
         raise BadSyntax("ERR syntax error, LIMIT cannot be used without the special ~ option")
-    limit = (TRIMMED_AT_ONCE if limit is None else limit) if approximate else 0
+    usual = TRIMMED_AT_ONCE * (call.state.encodings.stream_node_max_entries or 100)
+    limit = (usual if limit is None else limit) if approximate else 0
     return _Adding(strategy, approximate, most, least, limit, create, i, given, bound_at, policy)
 
 
@@ -331,7 +336,7 @@ def _xadd(call: Call, cmd: Command) -> Any:
     if stream.last_id == LAST_ID:
         raise Error("ERR The stream has exhausted the last possible ID, unable to add more items")
     entry_id = _next_id(stream, o.id, call.time_ms)
-    append(stream, entry_id, fields)
+    append(stream, entry_id, fields, limits=call.state.encodings)
     call.put(cmd[1], stream)
     words = list(cmd)
     if o.strategy is not None:
@@ -463,7 +468,7 @@ def _xsetid(call: Call, cmd: Command) -> Any:
     stream = call.look(cmd[1], Stream)
     if stream is None:
         raise Error(NO_SUCH_KEY)
-    if call.version.since((7, 2), (8, 1)) and entry_id < stream.max_deleted:
+    if call.version.since((7, 2), (7, 2)) and entry_id < stream.max_deleted:
         raise Error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if len(stream) and entry_id < stream.top_id:
         raise Error("ERR The ID specified in XSETID is smaller than the target stream top item")

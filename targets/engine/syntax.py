@@ -134,6 +134,17 @@ GROUPS: Final = {
         EVALSHA sha1 numkeys:i [key+] [arg+]
         EVALSHA_RO sha1 numkeys:i [key+] [arg+]
         EVAL_RO script numkeys:i [key+] [arg+]
+        FCALL function numkeys:i [key+] [arg+]
+        FCALL_RO function numkeys:i [key+] [arg+]
+        FUNCTION|DELETE library-name
+        FUNCTION|DUMP
+        FUNCTION|FLUSH [ASYNC | SYNC]
+        FUNCTION|HELP
+        FUNCTION|KILL
+        FUNCTION|LIST [LIBRARYNAME library-name-pattern] [WITHCODE]
+        FUNCTION|LOAD [REPLACE] function-code
+        FUNCTION|RESTORE serialized-value [FLUSH | APPEND | REPLACE]
+        FUNCTION|STATS
         SCRIPT|EXISTS sha1+
         SCRIPT|FLUSH [ASYNC | SYNC]
         SCRIPT|HELP

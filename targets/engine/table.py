@@ -22,6 +22,10 @@ NO_KEYS: Final[KeyPositions] = (0, 0, 0)
 ONE: Final[KeyPositions] = (1, 1, 1)
 ALL: Final[KeyPositions] = (1, -1, 1)
 SCRIPTS: Final = ("EVAL", "EVALSHA", "EVAL_RO", "EVALSHA_RO")
+FUNCTIONS: Final = ("FCALL", "FCALL_RO")
+FORBIDDEN = "ERR This Redis command is not allowed from script"
+UNKNOWN_IN_SCRIPT = Error("ERR Unknown Redis command called from script")
+WRONG_NUMBER_IN_SCRIPT = Error("ERR Wrong number of args calling Redis command from script")
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +113,7 @@ class Table(dict[bytes, CommandSpec[R]], Generic[R]):
         before = self.get(name.encode())
         self[name.encode()] = CommandSpec(
             name, run, arity, words, keys, movable, "write" in words, "noscript" in words,
-            name in SCRIPTS, container or (before is not None and before.container),
+            name in SCRIPTS + FUNCTIONS, container or (before is not None and before.container),
         )  # fmt: skip
 
 
@@ -152,6 +156,15 @@ def unknown(table: Mapping[bytes, CommandSpec[R]], command: Command) -> Error:
 def wrong_number(name: str) -> Error:
     """Return the error for a number of arguments that does not match the arity."""
     return Error(f"ERR wrong number of arguments for '{name.lower()}' command")
+
+
+def wrong_words(command: Command) -> Error:
+    """Return the error for arguments that a subcommand does not take."""
+    name, part = (printable(word) for word in command[:2])
+    return Error(
+        f"ERR unknown subcommand or wrong number of arguments for '{part}'. "
+        f"Try {name.upper()} HELP."
+    )
 
 
 def counted_keys(index: int) -> FindKeys:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 from sortedcontainers import SortedDict, SortedList
 
@@ -142,6 +143,23 @@ class Stream:
     def top_id(self) -> StreamId:
         """The id of the last existing entry; FIRST_ID if there is none."""
         return self.entries.peekitem(-1)[0] if self.entries else FIRST_ID
+
+
+class Function(NamedTuple):
+    """A function of a library, as it was registered."""
+
+    name: bytes
+    description: bytes | None
+    flags: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, eq=False)
+class Library:
+    """`code`: as FUNCTION LOAD got it. `functions`: by name in lower case."""
+
+    name: bytes
+    code: bytes
+    functions: Mapping[bytes, Function]
 
 
 Value = bytes | List | Set | Hash | SortedSet | Stream

@@ -53,3 +53,10 @@ def unjudged(version: Version) -> list[str]:
     if version.since((8, 0)):
         found.append("commands of JSON and of vector sets are not sent, so nothing is said of them")
     return found
+
+
+def compatible_with(version: Version) -> tuple[int, int, int]:
+    """Return the `redis_version` that a server tells."""
+    if version.kind == "valkey":
+        return 7, 2, 4
+    return *version.number, 15 if version == REFERENCE else 0

@@ -10,9 +10,11 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import gc
 import os
 import resource
 import signal
+import ssl
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine
@@ -30,6 +32,8 @@ from targets.memorydb_py.snapshots.objects import Directory, ObjectsOf, ObjectSt
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
 PROBE_BYTES = 4096
+YOUNG_OBJECTS = 20_000  # between two collections: those of a batch die with its commit
+BACKLOG = 511  # as Redis has it
 
 
 def usage() -> Usage:
@@ -44,11 +48,15 @@ def usage() -> Usage:
 
 
 class ThisMachine(RealHost):
-    """This machine, which ends a process that can't listen at its address with a line."""
+    """This machine, which ends a process that can't listen at its address with a line. `tls`: of
+    the connections that it accepts."""
+
+    tls: ssl.SSLContext | None = None
 
     async def serve(self, factory: Callable[[], asyncio.Protocol]) -> asyncio.AbstractServer:
         try:
-            return await super().serve(factory)
+            loop = asyncio.get_running_loop()
+            return await loop.create_server(factory, *self._listen, ssl=self.tls, backlog=BACKLOG)
         except OSError as e:
             host, port = self._listen
             reason = str(e.strerror).rpartition(": ")[2]  # asyncio repeats the address
@@ -81,8 +89,11 @@ def main(parts: Parts | None = None) -> None:
     if given.snapshots is not None:
         use("--snapshots", given.snapshots, writes=given.role != "node")
     host = ThisMachine(given.name, given.listen, given.azs, given.dir)
+    host.tls = given.tls
     if given.bug is not None:
         plant(BUGS[given.bug], Logged(given.bug, host.log))
+    gc.freeze()  # what was imported
+    gc.set_threshold(YOUNG_OBJECTS)
     run(process(given, parts, host), given.dial_from)
 
 
@@ -112,6 +123,7 @@ async def node(
     shard = given.shard[0]
     context = NodeContext(
         nodes=given.nodes, shard=shard, slots=given.slots, usage=usage,
+        users=given.users, has_sockets=given.tls is None,
         objects=None if objects is None else ObjectsOf(objects, shard),
     )  # fmt: skip
     node = parts.node(host, list(given.azs), given.settings, context)

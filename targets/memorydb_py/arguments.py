@@ -5,12 +5,16 @@ from __future__ import annotations
 import argparse
 import ipaddress
 import os
+import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
 from harness.host import Address
+from targets.engine.served import served_by
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.log.interface import FIRST
+from targets.memorydb_py.node.access.users import Users
+from targets.memorydb_py.node.commands import own_commands
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import PASSWORD, SECRET
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text, to_text
@@ -84,6 +88,14 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--password-file", type=Path, metavar="FILE",
                         help="the password of clients "
                         f"[the environment variable {PASSWORD}]")  # fmt: skip
+    parser.add_argument("--acl-file", type=Path, metavar="FILE",
+                        help="the users of a node, a line each, as ACL LIST has them")  # fmt: skip
+    parser.add_argument("--tls-cert", type=Path, metavar="FILE",
+                        help="the certificate of a node: its clients must use TLS")  # fmt: skip
+    parser.add_argument("--tls-key", type=Path, metavar="FILE",
+                        help="its private key, without a passphrase [in --tls-cert]")  # fmt: skip
+    parser.add_argument("--tls-ca", type=Path, metavar="FILE",
+                        help="clients must have a certificate of this authority")  # fmt: skip
     parser.add_argument("--create", action="store_true", help="create a new, empty log")
     parser.add_argument("--bug", choices=sorted(BUGS), metavar="NAME",
                         help="a deliberate bug, see `harness list`")  # fmt: skip
@@ -97,24 +109,31 @@ def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
     return given
 
 
-def check(given: argparse.Namespace) -> None:
-    """Add addresses by name (`azs`, `nodes`), `secret`, `password` and `settings` to the arguments.
-    Raises ValueError for what can't be, or would not be safe."""
+def tls_of(given: argparse.Namespace) -> ssl.SSLContext | None:
+    """Return how a node's clients connect; raises ValueError or OSError."""
+    files = {"--tls-cert": given.tls_cert, "--tls-key": given.tls_key, "--tls-ca": given.tls_ca}
+    named = [f"{option} {file}" for option, file in files.items() if file is not None]
+    if not named:
+        return None
+    if given.role != "node" or given.tls_cert is None:
+        raise ValueError(f"{named[0]}: only a node takes it, and only with --tls-cert")
+    for file in filter(None, files.values()):
+        file.read_bytes()  # the errors of `ssl` name no file
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
-        given.azs, given.nodes = named(given.az), named(given.node)
-        given.secret = secret_of(given.secret_file, SECRET)
-        given.password = secret_of(given.password_file, PASSWORD) if given.role == "node" else ""
-    except argparse.ArgumentTypeError as e:
-        raise ValueError(str(e)) from e
-    except OSError as e:
-        raise ValueError(f"{e.filename}: {e.strerror}") from e
-    needs = {"node": ("--password-file", given.password), "az": ("--secret-file", given.secret),
-             "objects": ("--secret-file", given.secret)}  # fmt: skip
-    option, has = needs.get(given.role, ("", "none needed"))
-    if not has and not is_loopback(given.listen[0]):
+        context.load_cert_chain(given.tls_cert, given.tls_key, password="")
+        if given.tls_ca is not None:
+            context.load_verify_locations(given.tls_ca)
+            context.verify_mode = ssl.CERT_REQUIRED
+    except ssl.SSLError as e:
         raise ValueError(
-            f"--listen {given.listen[0]}: other machines reach this address: give {option} too"
-        )
+            f"{', '.join(named)}: {e.reason or 'not readable'}: give certificates and the key of "
+            "the first one as PEM, without a passphrase"
+        ) from e
+    return context
+
+
+def _settings(given: argparse.Namespace) -> Settings:
     options = dict(o.partition("=")[::2] for o in given.option)
     if "requirepass" in options:
         raise ValueError(
@@ -122,15 +141,47 @@ def check(given: argparse.Namespace) -> None:
         )
     if given.password:
         options["requirepass"] = given.password
+    try:
+        return Settings.parse(options)
+    except ValueError as e:
+        raise ValueError(f"--option {e}") from e
+
+
+def _users(given: argparse.Namespace) -> Users:
+    version = given.settings.version
+    try:
+        return Users({**served_by(version), **own_commands(version)}, given.password, given.users)
+    except ValueError as e:
+        raise ValueError(f"--acl-file {given.acl_file}: {e}") from e
+
+
+def check(given: argparse.Namespace) -> None:
+    """Add addresses by name (`azs`, `nodes`), `secret`, `password`, `users`, `tls` and `settings`
+    to the arguments. Raises ValueError for what can't be, or would not be safe."""
+    try:
+        given.azs, given.nodes = named(given.az), named(given.node)
+        given.secret = secret_of(given.secret_file, SECRET)
+        given.password = secret_of(given.password_file, PASSWORD) if given.role == "node" else ""
+        given.users = b"" if given.acl_file is None else given.acl_file.read_bytes()
+        given.tls = tls_of(given)
+    except argparse.ArgumentTypeError as e:
+        raise ValueError(str(e)) from e
+    except OSError as e:
+        raise ValueError(f"{e.filename}: {e.strerror}") from e
+    given.settings = _settings(given)
+    closed = given.role == "node" and not _users(given).are_open
+    needs = {"node": ("--password-file", closed), "az": ("--secret-file", given.secret),
+             "objects": ("--secret-file", given.secret)}  # fmt: skip
+    option, has = needs.get(given.role, ("", "none needed"))
+    if not has and not is_loopback(given.listen[0]):
+        raise ValueError(
+            f"--listen {given.listen[0]}: other machines reach this address: give {option} too"
+        )
     given.shard = given.shard or [FIRST]
     try:
         given.slots = from_text(given.slots)
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
-    try:
-        given.settings = Settings.parse(options)
-    except ValueError as e:
-        raise ValueError(f"--option {e}") from e
     if given.role == "az" and given.name not in given.azs:
         raise ValueError(f"--az must name {given.name} too")
     if given.role == "snapshotter" and given.snapshots is None and given.objects is None:

@@ -8,10 +8,12 @@ from functools import partial
 from harness.host import Host
 from targets.engine.protocol import Engine
 from targets.engine.python import PythonEngine
+from targets.engine.served import served_by
+from targets.engine.version import REFERENCE
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import TransactionLog
 from targets.memorydb_py.log.service import AzSettings, serve_az
-from targets.memorydb_py.node.commands import COMMANDS
+from targets.memorydb_py.node.commands import own_commands
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
@@ -33,7 +35,7 @@ class Parts:
     def engine(self, host: Host) -> Engine:
         """Return a new, empty engine: for a node, the snapshotter, or the audit, which all get the
         same data from a log."""
-        return PythonEngine(sharded=True, clock=host.spent_ns)
+        return PythonEngine(sharded=True, commands=served_by(REFERENCE), clock=host.spent_ns)
 
     def log(
         self, host: Host, azs: Sequence[str], shard: str, name: str | None = None
@@ -65,7 +67,7 @@ class Parts:
             self.engine(host),
             self.log(host, azs, context.shard),
             Tracker(),
-            COMMANDS,
+            own_commands(settings.version),
             settings=settings,
             context=context,
             logs=partial(self.log, host, azs),

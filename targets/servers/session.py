@@ -63,6 +63,20 @@ class Server(Protocol[S_contra]):
         ...
 
 
+class Native(Protocol):
+    """A connection of the native front, as its session uses it; see `front`."""
+
+    def rest(self, protocol: int) -> None: ...
+
+    def recall(self) -> None: ...
+
+    def last_get_ns(self) -> int: ...
+
+    def hear(self, news: Any) -> None: ...
+
+    def fail(self, error: Exception) -> None: ...
+
+
 class Session(asyncio.Protocol):
     """A client's connection. Servers derive classes from it, with further state.
 
@@ -76,14 +90,16 @@ class Session(asyncio.Protocol):
         "_behind", "_busy", "_input", "_parked", "_parked_bytes", "_postponed",
         "_reading", "_requests",
         "_server", "_todo", "_unread", "_waits", "aborted", "blocked", "closing", "diverted",
-        "diverted_position", "largest", "number", "out", "out_bytes", "protocol", "queued",
-        "soft_since", "touched", "transport", "watched", "written",
+        "diverted_position", "front", "largest", "number", "out", "out_bytes", "protocol", "queued",
+        "socket", "soft_since", "touched", "transport", "watched", "written",
     )  # fmt: skip
 
     def __init__(self, server: Server[Any], number: int, *, trusted: bool = True) -> None:
         """`trusted`: clients need no password."""
         self.number = number
         self.transport: asyncio.Transport
+        self.front: Native | None = None
+        self.socket = -1  # by which the front knows it
         self.protocol = 2
         self.written = 0
         self.queued: list[Command] | None = None
@@ -147,6 +163,25 @@ class Session(asyncio.Protocol):
         if self._behind > BEHIND_BYTES_MAX:
             self._control_reading()
 
+    def commands_received(self, commands: list[Command], most_bytes: int) -> None:
+        """Execute commands that the front has parsed."""
+        if not self.closing:
+            self.largest = max(self.largest, most_bytes)
+            self._todo += commands
+            self.check_rest()
+            self.go_on()
+
+    @property
+    def usual(self) -> bool:
+        """Whether it takes any command, executes it at once, and wants the reply as it is."""
+        return self.queued is None and self._requests.trusted
+
+    def check_rest(self) -> None:
+        """Tell the front whether it may answer the next request."""
+        if self.front is not None:
+            busy = self._todo or self._input or self._parked or self.blocked or self.closing
+            self.front.rest(0 if busy or self._requests.begun or not self.usual else self.protocol)
+
     def _control_reading(self) -> None:
         """Stop reading while much input waits, but not because the client does not read: it may do
         so only when it has sent everything. Nor while the client is in a blocking command: it may
@@ -204,6 +239,8 @@ class Session(asyncio.Protocol):
             self._busy, self._waits = False, more
         if not self._reading:
             self._control_reading()
+        if self.front is not None:
+            self.check_rest()
         return more
 
     def _parse(self) -> bool:
@@ -304,11 +341,23 @@ class Session(asyncio.Protocol):
             self._server.wait_for(parked[0][0], self._committed_to)
         elif self.closing:
             self.transport.close()
+        elif self.front is not None and not self._busy:
+            self.check_rest()
 
     @property
     def parked(self) -> int:
         """The number of replies that wait for their positions."""
         return len(self._parked)
+
+    @property
+    def postponed(self) -> bool:
+        """Whether it is blocked by a command that is executed later."""
+        return self._postponed
+
+    @property
+    def unexecuted_bytes(self) -> int:
+        """The bytes that have arrived and are no commands yet."""
+        return self._behind + self._requests.buffered
 
     def block(self) -> None:
         """Execute no more commands until `unblock`."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
+from itertools import accumulate
 
 from targets.engine.resp import Error
 
@@ -10,10 +11,35 @@ SAMPLES = 16  # of `tick`, over which rates are averaged
 ERRORS_MAX = 128  # distinct codes
 
 
-class Statistics:
-    """`hits` and `misses`: keys that reads found, or did not. `errors`: replies by error code."""
+class Calls:
+    """The calls of one command. `by_bits`: how many took a number of nanoseconds with so many bits.
+    `rejected`: were not executed. `failed`: were, with an error."""
+
+    __slots__ = ("by_bits", "failed", "ns", "rejected")
 
     def __init__(self) -> None:
+        self.by_bits = [0] * 64
+        self.ns = self.rejected = self.failed = 0
+
+    def add(self, count: int, ns: int) -> None:
+        """Count calls that took some time together."""
+        self.ns += ns
+        self.by_bits[(ns // count).bit_length()] += count
+
+    def below(self) -> list[tuple[int, int]]:
+        """Return (nanoseconds, how many took fewer) wherever that number grows."""
+        sums = enumerate(accumulate(self.by_bits))
+        return [(1 << bits, count) for bits, count in sums if self.by_bits[bits]]
+
+
+class Statistics:
+    """`hits` and `misses`: keys that reads found, or did not. `errors`: replies by error code.
+    `last_error`: the last of them. `by_name`: of commands. `changes`: effects of writes."""
+
+    def __init__(self) -> None:
+        self.by_name: defaultdict[str, Calls] = defaultdict(Calls)
+        self.last_error: Error | None = None
+        self.changes = 0
         self._samples: deque[tuple[float, int]] = deque(maxlen=SAMPLES)
         self.reset()
 
@@ -21,10 +47,11 @@ class Statistics:
         self.connections = self.commands = self.hits = self.misses = self.expired = 0
         self.input_bytes = self.output_bytes = 0
         self.errors: dict[str, int] = {}
+        self.by_name.clear()
         self._samples.clear()
 
     def error(self, error: Error) -> None:
-        word = error.code
+        self.last_error, word = error, error.code
         if word in self.errors or len(self.errors) < ERRORS_MAX:
             self.errors[word] = self.errors.get(word, 0) + 1
 

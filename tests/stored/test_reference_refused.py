@@ -18,7 +18,7 @@ pytestmark = pytest.mark.real
 def newer(file: bytes) -> bytes:
     """Return a snapshot as a later release may write it."""
     loader = Loader(file)
-    return assemble(loader.body, loader.auxiliary | {b"memorydb-format": b"3"})
+    return assemble(loader.body, loader.auxiliary | {b"memorydb-format": b"4"})
 
 
 def ended(cluster: Cluster, name: str, within_s: float = 30.0) -> tuple[int | None, str]:
@@ -41,7 +41,7 @@ def test_snapshots_of_a_later_release_end_the_node(tmp_path: Path) -> None:
         cluster.start("az1", "az2", "az3", "n1")
         code, line = ended(cluster, "n1")
         assert code == 1
-        assert "its format is 3, this release reads up to 2" in line
+        assert "its format is 4, this release reads up to 3" in line
     finally:
         cluster.close()
 

@@ -1,29 +1,34 @@
 -- The bounds of a script: in instructions, in work done by functions in C, in time, and in memory.
--- Takes the bounds, a function that returns the seconds that have been spent, and those that lift
--- and set the bound of memory; returns begin, finish, outside and spend.
+-- Takes the bound of memory, and functions that tell whether the script must end, give more units of
+-- work, and lift and set the bound of memory; returns begin, finish, outside and spend.
 
-local units_max, seconds_max, memory_max, spent_s, lift, set = ...
+local memory_max, is_late, more, lift, set = ...
 local sethook, getinfo, error, collectgarbage = debug.sethook, debug.getinfo, error, collectgarbage
 local STEP = 100  -- instructions from one check to the next
-local left, ends = 0, 0
+local left = 0
 
 -- From a bound on every instruction of a script fails, so that its pcall can't catch the error, and
 -- those of functions that C may call many times for it.
 local function fail()
   sethook(fail, '', 1)
   local source = getinfo(2, 'S').source
-  if source == '@user_script' or source == '=patterns' or source == '=functions' then
-    error('script ran for too long', 0)
+  if source ~= '=environment' and source ~= '=bounds' then error('script ran for too long', 0) end
+end
+
+local function use(units)
+  left = left - units
+  if left < 0 then
+    lift()
+    left = more()
+    set()
   end
+  if is_late() then sethook(fail, '', 1) end
 end
 
-local function check()
-  left = left - STEP
-  if left < 0 or spent_s() > ends then sethook(fail, '', 1) end
-end
+local function check() use(STEP) end
 
-local function begin()
-  left, ends = units_max, spent_s() + seconds_max
+local function begin(units)
+  left = units
   collectgarbage('setpause', 120)  -- Lua 5.1 does not collect garbage when memory runs out
   set()
   sethook(check, '', STEP)
@@ -36,7 +41,7 @@ end
 
 local function inside(...)
   set()
-  if spent_s() > ends then sethook(fail, '', 1) end
+  if is_late() then sethook(fail, '', 1) end
   return ...
 end
 
@@ -50,7 +55,7 @@ end
 -- Account for some work of a function in C that needs `bytes` of memory.
 local function spend(units, bytes)
   left = left - units
-  if left < 0 then sethook(fail, '', 1) end
+  if left < 0 then use(0) end
   if bytes and bytes > 1048576 then
     if collectgarbage('count') * 1024 + bytes > memory_max / 2 then collectgarbage() end
     if collectgarbage('count') * 1024 + bytes > memory_max then error('not enough memory', 0) end

@@ -1,57 +1,186 @@
--- The environment of scripts. Takes library, which calls a function of `lua_libraries`, and begin,
--- finish and outside of bounds.lua; returns compile, run, rawget and null.
+-- The environment of scripts and functions. Takes library, which calls a function of
+-- `lua_libraries`, and begin, finish and outside of bounds.lua; returns compile, run, register,
+-- rawget and null.
+--
+-- Redis has patched Lua for tables that can't be changed. Here such a table is empty, and its
+-- metatable shows another one. So the functions that ignore metatables are replaced.
 
 local library, begin, finish, outside = ...
 local getinfo, setfenv, loadstring = debug.getinfo, setfenv, loadstring
-local type, error, pcall, pairs, tostring = type, error, pcall, pairs, tostring
+local type, error, pcall, pairs, next, tostring = type, error, pcall, pairs, next, tostring
 local getmetatable, setmetatable, rawget, rawset = getmetatable, setmetatable, rawget, rawset
 local xpcall, sub, format, select = xpcall, string.sub, string.format, select
-local unpack, tonumber, math, table = unpack, tonumber, math, table
-local harmless = {'assert', 'error', 'ipairs', 'next', 'pairs', 'rawequal', 'rawget', 'rawset',
-  'select', 'setmetatable', 'tonumber', 'type', 'unpack', '_VERSION'}
+local unpack, tonumber, math, find = unpack, tonumber, math, string.find
 local G = _G
-G.string.dump = nil
-
-local find = string.find
+local READ_ONLY = 'Attempt to modify a readonly table'
 local null = newproxy()
-local libraries = {cjson = {'encode', 'decode'}, struct = {'pack', 'unpack', 'size'},
-  cmsgpack = {'pack', 'unpack'}, bit = {'tobit', 'tohex', 'bnot', 'band', 'bor', 'bxor', 'lshift',
-  'rshift', 'arshift', 'rol', 'ror', 'bswap'}}
+local libraries = {
+  cjson = {'encode', 'decode', 'encode_max_depth', 'decode_max_depth', 'encode_invalid_numbers',
+    'encode_keep_buffer'},
+  struct = {'pack', 'unpack', 'size'},
+  cmsgpack = {'pack', 'unpack', 'unpack_one', 'unpack_limit'},
+  bit = {'tobit', 'tohex', 'bnot', 'band', 'bor', 'bxor', 'lshift', 'rshift', 'arshift', 'rol', 'ror',
+    'bswap'}}
+
+local raw, ask  -- of the run: they execute a command, and answer all else that a script may ask
+local lenient  -- whether a run may change the libraries until it ends, as in Redis 6.2
+local registered  -- while a library is loaded: its functions
+
 local function checked(done, first, ...)
   if not done then error(first, 3) end
   return first, ...
 end
-local function copy(from)
-  local to = {}
-  for name, f in pairs(from) do to[name] = f end
-  return to
+
+-- --- tables that can't be changed
+
+local shown = {}  -- what each of them shows
+local hidden = {}  -- the metatable that scripts see of them
+
+local function refuse(guard, name, value)
+  if not lenient or rawget(shown[guard], '_G') then error(READ_ONLY, 2) end
+  rawset(guard, name, value)
 end
 
-local raw, random  -- of the run
+local function guarded(content, guard)
+  guard = guard or {}
+  shown[guard] = content
+  return setmetatable(guard, {__index = content, __newindex = refuse, __metatable = hidden})
+end
+guarded({}, hidden)
 
--- What scripts find, made once. Its functions keep nothing of a run.
-local function environment()
-  local env = {}
-  for i = 1, #harmless do env[harmless[i]] = G[harmless[i]] end
-  env.string, env.table, env.math = copy(G.string), copy(G.table), copy(G.math)
-  env.math.randomseed = function() end
-  env.math.random = function(...)
-    local count, low, high = select('#', ...), ...
-    if count == 0 then return random() end
-    if count > 2 then error('wrong number of arguments', 2) end
-    for place = 1, count do
-      local bound = tonumber((select(place, ...)))
-      if not bound or bound ~= bound or bound < -2^53 or bound > 2^53 then
-        error("bad argument #" .. place .. " to 'random' (number expected)", 2)
-      end
+-- Let a table raise an error for what it lacks.
+local function strict(content)
+  return setmetatable(content, {__index = function(_, name)
+    error(format("Script attempted to access nonexistent global variable '%s'", tostring(name)), 2)
+  end})
+end
+
+-- Remove what a run has put into them: table.insert ignores metatables, too.
+local function restore()
+  for guard in next, shown do
+    if next(guard) ~= nil then
+      for name in next, guard do rawset(guard, name, nil) end
     end
-    if count == 1 then low, high = 1, low end
-    low, high = math.floor(tonumber(low)), math.floor(tonumber(high))
-    if low > high then
-      error("bad argument #" .. count .. " to 'random' (interval is empty)", 2)
-    end
-    return low + math.floor(random() * (high - low + 1))
   end
+end
+
+local function changing(f)
+  return function(t, ...)
+    if shown[t] then error(READ_ONLY, 2) end
+    return f(t, ...)
+  end
+end
+
+local function reading(f)
+  return function(t, ...) return f(shown[t] or t, ...) end
+end
+
+-- --- what scripts find
+
+local function random(...)
+  local count, low, high = select('#', ...), ...
+  if count == 0 then return outside(ask, {'random'}) end
+  if count > 2 then error('wrong number of arguments', 2) end
+  for place = 1, count do
+    local bound = tonumber((select(place, ...)))
+    if not bound or bound ~= bound or bound < -2^53 or bound > 2^53 then
+      error("bad argument #" .. place .. " to 'random' (number expected)", 2)
+    end
+  end
+  if count == 1 then low, high = 1, low end
+  low, high = math.floor(tonumber(low)), math.floor(tonumber(high))
+  if low > high then
+    error("bad argument #" .. count .. " to 'random' (interval is empty)", 2)
+  end
+  return low + math.floor(outside(ask, {'random'}) * (high - low + 1))
+end
+
+local function randomseed(seed)
+  if not tonumber(seed) then error("bad argument #1 to 'randomseed' (number expected)", 2) end
+  outside(ask, {'seed', format('%.17g', seed)})
+end
+
+-- Pass the words of a command to a function of Python, as a table: there may be more than `unpack`
+-- takes. All but texts become false.
+local function with_words(f, ...)
+  local words, count = {...}, select('#', ...)
+  for i = 1, count do
+    local kind = type(words[i])
+    if kind ~= 'string' then words[i] = kind == 'number' and format('%.17g', words[i]) end
+  end
+  return outside(f, words)
+end
+
+local function raising(reply)
+  if type(reply) == 'table' and rawget(reply, 'err') then error(reply, 0) end
+  return reply
+end
+
+local function one_text(count, text)
+  if count == 1 and type(text) == 'string' then return nil end
+  return {err = 'ERR wrong number or type of arguments'}
+end
+
+local function constants(api, version)
+  api.log = function() end
+  api.LOG_DEBUG, api.LOG_VERBOSE, api.LOG_NOTICE, api.LOG_WARNING = 0, 1, 2, 3
+  api.REDIS_VERSION, api.REDIS_VERSION_NUM = version.text, version.number
+  return api
+end
+
+local function api_of(version)
+  return constants({
+    error_reply = function(...)
+      local text = ...
+      local wrong = one_text(select('#', ...), text)
+      if wrong then return wrong end
+      if sub(text, 1, 1) == '-' then return {err = sub(text, 2)} end
+      return {err = find(text, ' ', 1, true) and text or 'ERR ' .. text}
+    end,
+    status_reply = function(...)
+      return one_text(select('#', ...), (...)) or {ok = (...)}
+    end,
+    sha1hex = function(...)
+      if select('#', ...) ~= 1 then error('wrong number of arguments', 0) end
+      return checked(outside(library, 'redis', 'sha1hex', ...))
+    end,
+    REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
+    replicate_commands = function() return true end,
+    set_repl = function(...) raising(with_words(ask, 'set_repl', ...)) end,
+    setresp = function(...) raising(with_words(ask, 'setresp', ...)) end,
+    acl_check_cmd = function(...) return raising(with_words(ask, 'may', ...)) end,
+    pcall = function(...) return with_words(raw, ...) end,
+    call = function(...) return (raising(with_words(raw, ...))) end,
+  }, version)
+end
+
+local function with(from, more)
+  for name, value in pairs(from) do
+    if more[name] == nil then more[name] = value end
+  end
+  return more
+end
+
+local function compile(text, source, environment)
+  if sub(text, 1, 1) == '\27' then
+    return nil, source .. ":1: unexpected symbol near 'char(27)'"
+  end
+  local f, why = loadstring(text, '@' .. source)
+  if not f then return nil, why end
+  return environment and setfenv(f, environment) or f
+end
+
+local function globals_of(version, guard)
+  local env = {_G = guard, rawset = changing(rawset), setmetatable = changing(setmetatable),
+    rawget = reading(rawget), next = reading(next)}
+  for _, name in ipairs({'assert', 'error', 'ipairs', 'rawequal', 'select', 'tonumber', 'type',
+    'unpack', '_VERSION'}) do env[name] = G[name] end
+  env.pairs = function(t)
+    if shown[t] then return env.next, t, nil end
+    return pairs(t)
+  end
+  env.string, env.table = guarded(G.string), guarded(G.table)
+  env.math = guarded(with(math, {random = random, randomseed = randomseed}))
   env.getmetatable = function(value)
     if type(value) == 'table' then return getmetatable(value) end
     return nil
@@ -68,97 +197,87 @@ local function environment()
     if not results[1] and type(why) == 'table' and rawget(why, 'err') then results[2] = why.err end
     return unpack(results, 1, table.maxn(results))
   end
+  -- The handler runs afterwards: inside an error that the bounds raise, nothing would count it.
+  env.xpcall = function(f, handler)
+    local results = {pcall(f)}
+    if results[1] then return unpack(results, 1, table.maxn(results)) end
+    return false, (select(2, pcall(handler, results[2])))
+  end
+  env.loadstring = function(text)
+    if #text > 1048576 then return nil, 'the text is too big' end
+    return compile(text, 'user_script', guard)
+  end
   for name, functions in pairs(libraries) do
-    env[name] = {}
-    for i = 1, #functions do
-      local f = functions[i]
-      env[name][f] = function(...) return checked(outside(library, name, f, ...)) end
+    local made = name == 'cjson' and {null = null} or {}
+    for _, f in ipairs(functions) do
+      made[f] = function(...) return checked(outside(library, name, f, ...)) end
     end
+    env[name] = guarded(made)
   end
-  env.cjson.null = null
-  local function call(...)
-    local words = {...}
-    for i = 1, select('#', ...) do
-      if type(words[i]) == 'number' then words[i] = format('%.17g', words[i]) end
-      if type(words[i]) ~= 'string' then
-        return {err = 'ERR Lua redis lib command arguments must be strings or integers'}
-      end
-    end
-    return outside(raw, unpack(words, 1, select('#', ...)))
-  end
-  local function one_text(count, text)
-    if count == 1 and type(text) == 'string' then return nil end
-    return {err = 'ERR wrong number or type of arguments'}
-  end
-  env.redis = {
-    error_reply = function(...)
-      local text = ...
-      local wrong = one_text(select('#', ...), text)
-      if wrong then return wrong end
-      if sub(text, 1, 1) == '-' then return {err = sub(text, 2)} end
-      return {err = find(text, ' ', 1, true) and text or 'ERR ' .. text}
-    end,
-    status_reply = function(...)
-      return one_text(select('#', ...), (...)) or {ok = (...)}
-    end,
-    sha1hex = function(...)
-      if select('#', ...) ~= 1 then error('wrong number of arguments', 0) end
-      return checked(outside(library, 'redis', 'sha1hex', ...))
-    end,
-    log = function() end,
-    LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-    replicate_commands = function() return true end,
-    pcall = call,
-    call = function(...)
-      local reply = call(...)
-      if type(reply) == 'table' and rawget(reply, 'err') then error(reply, 0) end
-      return reply
-    end,
-  }
-  return env
+  env.redis = guarded(api_of(version))
+  if version.valkey then env.server = env.redis end
+  if version.clock then env.os = guarded({clock = function() return outside(ask, {'clock'}) end}) end
+  return strict(env)
 end
 
-local function compile(text)
-  if sub(text, 1, 1) == '\27' then
-    return nil, "user_script:1: unexpected symbol near 'char(27)'"
+-- --- what the code of a library finds
+
+local function register_function(...)
+  if not registered then
+    error({err = 'ERR redis.register_function can only be called on FUNCTION LOAD command'})
   end
-  return loadstring(text, '@user_script')
+  raising(outside(registered, ...))
 end
+
+local function loading_globals_of(version)
+  local api = guarded(strict(constants({register_function = register_function}, version)))
+  return strict({redis = api, server = api})  -- every version loads what any has logged
+end
+
+-- --- runs
 
 -- Convert a raised value to {err = message, at = 'user_script:line'}, as Redis reports it.
 local function raised(why)
   local at, level = nil, 2
-  repeat at, level = getinfo(level, 'Sl'), level + 1 until not at or at.source == '@user_script'
-  at = at or {source = '@user_script', currentline = 1}  -- after a tail call the line is unknown
+  repeat at, level = getinfo(level, 'Sl'), level + 1 until not at or sub(at.source, 1, 6) == '@user_'
   if type(why) ~= 'table' then why = {err = 'ERR ' .. tostring(why)} end
-  return {err = rawget(why, 'err'), at = sub(at.source, 2) .. ':' .. at.currentline}
+  return {err = rawget(why, 'err'), at = at and sub(at.source, 2) .. ':' .. at.currentline}
 end
 
--- Each run has its own copies of the tables, made when the script asks for them: few scripts need
--- more than one, and none can reach the table of its globals.
-local globals
-local function run(f, keys, argv, ...)
-  globals = globals or environment()
-  raw, random = ...
-  setfenv(f, setmetatable({KEYS = keys, ARGV = argv}, {
-    __index = function(env, name)
-      local value = globals[name]
-      if value == nil then
-        local what = "Script attempted to access nonexistent global variable '%s'"
-        error(format(what, tostring(name)), 2)
-      end
-      if type(value) == 'table' then
-        value = copy(value)
-        rawset(env, name, value)
-      end
-      return value
-    end,
-    __newindex = function() error('Attempt to modify a readonly table', 2) end,
-  }))
-  begin()
+-- The functions of a library keep the table of globals with which they were made, and find other
+-- things in it when they are called. So there is one such table, and a run says what it shows.
+local globals = guarded({})
+local globals_meta = debug.getmetatable(globals)
+local running, loading = {}, {}  -- by version
+
+local function bounded(content, units, f)
+  shown[globals], globals_meta.__index = content, content
+  begin(units)
   local done, reply = xpcall(f, raised)
   finish()
-  raw, random = nil, nil  -- they refer to the data of a server
+  restore()
   return done, reply
 end
-return compile, run, rawget, null
+
+-- Run a script, or a function if `passed`: that gets keys and arguments as parameters.
+local function run(f, version, units, keys, argv, passed, ...)
+  raw, ask = ...
+  lenient = version.lenient
+  local content = running[version] or globals_of(version, globals)
+  running[version] = content
+  if not passed then content.KEYS, content.ARGV = keys, argv end
+  local done, reply = bounded(content, units, passed and function() return (f(keys, argv)) end or f)
+  raw, ask, content.KEYS, content.ARGV = nil, nil, nil, nil  -- they refer to the data of a server
+  return done, reply
+end
+
+-- Run the code of a library. `note`: gets the arguments of each redis.register_function.
+local function register(f, version, units, note)
+  registered, lenient = note, false
+  loading[version] = loading[version] or loading_globals_of(version)
+  local done, reply = bounded(loading[version], units, f)
+  registered = nil
+  return done, reply
+end
+
+return function(text, source) return compile(text, source, globals) end, run, register, rawget, null

@@ -12,10 +12,10 @@ local BYTES = 16  -- that are worth an instruction
 
 -- Raise the error of a function in C, at the place of the script that called it.
 local function complain(name, why)
-  if type(why) ~= 'string' or find(why, '^user_script:%d+: ') then error(why, 0) end
+  if type(why) ~= 'string' or find(why, '^user_%a+:%d+: ') then error(why, 0) end
   local at, level = nil, 2
-  repeat at, level = getinfo(level, 'Sl'), level + 1 until not at or at.source == '@user_script'
-  local place = at and 'user_script:' .. at.currentline .. ': ' or ''
+  repeat at, level = getinfo(level, 'Sl'), level + 1 until not at or sub(at.source, 1, 6) == '@user_'
+  local place = at and sub(at.source, 2) .. ':' .. at.currentline .. ': ' or ''
   error(place .. gsub(why, "'%?'", "'" .. name .. "'"), 0)
 end
 

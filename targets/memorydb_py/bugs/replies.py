@@ -101,6 +101,7 @@ def exec_of_reads_not_held(
 def failed_commits_are_errors(right: Right, hit: Hit, node: Node) -> None:
     """A demoted primary answers writes that were not committed by an error that says that nothing
     was done."""
+    node.recall()
     for session in node.sessions.values():
         waiting = session.parked
         if waiting:

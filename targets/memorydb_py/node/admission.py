@@ -16,7 +16,8 @@ from typing import Any, Protocol
 from harness.points import sometimes
 from targets.engine.protocol import Engine, Estimating
 from targets.engine.resp import Command, Error
-from targets.engine.table import ONE, CommandSpec, find, unknown, wrong_number
+from targets.engine.table import FUNCTIONS, ONE, CommandSpec, find, unknown, wrong_number
+from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.channels import refused_to_listener
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
@@ -25,6 +26,7 @@ from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.hashing import crosses_slots, slot_of
+from targets.servers.statistics import Statistics
 
 CLUSTERDOWN = Error("CLUSTERDOWN The cluster is down")
 LOADING = Error("LOADING MemoryDB is loading the dataset in memory")
@@ -32,6 +34,8 @@ CROSSSLOT = Error("CROSSSLOT Keys in request don't hash to the same slot")
 READONLY = Error("READONLY You can't write against a read only replica.")
 TRYAGAIN = Error("TRYAGAIN Too much is waiting for the transaction log")
 NOAUTH = Error("NOAUTH Authentication required.")
+KNOWS_FUNCTIONS = 4  # the first engine version that does
+TOO_OLD = Error(f"ERR functions need engine-version {KNOWS_FUNCTIONS}: upgrade this node")
 _WITHOUT_AUTH = ("AUTH", "HELLO", "QUIT", "RESET")
 BIG_BYTES = 1 << 20  # of requests: the log takes longer for them than for others
 BYTES_AN_ELEMENT = 100  # of such a request
@@ -48,13 +52,16 @@ class Admitting(Protocol):
     routing: Routing
     table: Mapping[bytes, CommandSpec[Any]]
     own: Mapping[bytes, CommandSpec[Any]]
+    guard: Guard
+    statistics: Statistics
     parked: int
 
 
 class Admission:
     """`serving`: whether the node held the lease when the commands being executed arrived. `whole`:
     whether the shard owns all slots, and hands none over. `brief`: commands that never take long,
-    unless their arguments are many."""
+    unless their arguments are many. `plain`: those of them on one key, which need no look at slots
+    where the shard has all."""
 
     def __init__(self, node: Admitting) -> None:
         self.serving = self.whole = False
@@ -64,8 +71,7 @@ class Admission:
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
         self._estimating = node.engine if isinstance(node.engine, Estimating) else None
         self.brief = frozenset() if self._estimating is None else self._estimating.brief
-        # Brief commands on one key: they need no look at slots where the shard has all of them.
-        self._plain = {
+        self.plain = {
             spec.name
             for spec in node.engine.commands.values()
             if spec.name in self.brief and spec.keys == ONE and spec.movable is None
@@ -84,7 +90,7 @@ class Admission:
         if (
             self.serving
             and self.whole
-            and spec.name in self._plain
+            and spec.name in self.plain
             and size <= BIG_BYTES
             and size <= self._node.settings.max_record_bytes
             and self.overloaded() is None
@@ -97,6 +103,7 @@ class Admission:
             error = error or self._too_big((command,))
         if error is not None:
             self.refuse(session, command, error)
+            self._node.statistics.by_name[spec.name].rejected += not session.postponed
             return False
         if self._routing.unsettled and self._routing.holds(session, command, spec):
             return False
@@ -106,6 +113,13 @@ class Admission:
             return True
         work = self._work(session, command, spec)
         return work < LONG_WORK or not self._waits_for_lease(session, command, work)
+
+    def admits_plain(self, count: int, size: int) -> bool:
+        """Return whether so many plain commands may be executed now, also as one entry. `size`: the
+        bytes of each, at most."""
+        settings = self._node.settings
+        room = max(self._node.parked, self._tracker.waiting) + count <= settings.max_waiting
+        return room and count * size <= settings.max_record_bytes and not self._appends.is_full
 
     def admits_transaction(self, session: Connection) -> bool:
         """Return whether the session's transaction may be executed now, or refused. If not, it
@@ -135,7 +149,12 @@ class Admission:
             return wrong_number(spec.name)
         if not session.trusted and spec.name not in _WITHOUT_AUTH:
             return NOAUTH
-        return refused_to_listener(spec.name) if session.listens_only else None
+        error = (
+            None if session.user.allows_all else self._node.guard.refusal(session, spec, command)
+        )
+        if error is None and spec.write and spec.name.startswith("FUNCTION|"):
+            error = TOO_OLD if self._node.settings.engine_version < KNOWS_FUNCTIONS else None
+        return error or (refused_to_listener(spec.name) if session.listens_only else None)
 
     def refuse(
         self, session: Connection, command: Command, error: Error, reply: Error | None = None
@@ -168,6 +187,7 @@ class Admission:
             return None
         data = bool(keys) or spec.write or spec.nested
         data = data or "readonly" in spec.flags or "pubsub" in spec.flags
+        data = data or spec.name in ("FUNCTION|LIST", "FUNCTION|DUMP")
         if not data:
             return None
         reads = not spec.write and "pubsub" not in spec.flags
@@ -211,7 +231,8 @@ class Admission:
         for command in commands:
             spec = find(self._node.table, command)
             assert spec is not None, "only known commands are queued"
-            error = self.redirect(session, command, spec)
+            error = self._node.guard.refusal(session, spec, command)  # its user may have changed
+            error = error or self.redirect(session, command, spec)
             if error is not None:
                 return error
             slots.update(dict.fromkeys(slot_of(key) for key in spec.keys_of(command)))
@@ -253,6 +274,8 @@ class Admission:
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
+        if spec.name in FUNCTIONS and self._shard.moves.under_way:
+            work += LONG_WORK  # it does not pause
         if session.largest > BIG_BYTES:
             work += sum(map(len, command)) // BYTES_AN_ELEMENT
         return work

@@ -7,6 +7,11 @@ A renewal of the lease is an entry like others, and waits behind all that client
 what is under way is bounded, and what counts is the time that the log takes for it: a number of
 entries or bytes says nothing about a busy machine. `Window` finds the number that fits, as
 congestion control does. (A renewal that overtakes the others would need a position before theirs.)
+
+A batch costs the three AZs a millisecond of their processors, whatever is in it. So while many
+clients wait for one write each, a batch waits a moment for three quarters of them, as with
+PostgreSQL's `commit_delay` and `commit_siblings`. A few clients never wait for that, nor does a
+pipeline: only the native front tells of such clients.
 """
 
 from __future__ import annotations
@@ -25,6 +30,8 @@ from targets.memorydb_py.node.tracker import Tracker
 
 BATCH_BYTES_MAX = 4 << 20
 GATHER_S = 0.001  # with a batch in flight, how long later entries are gathered
+CROWD = 64  # clients that wait at once, from which on a batch waits for most of them
+CROWD_NS = 10_000_000  # but no longer
 UNACKNOWLEDGED_BATCHES = 4  # with so many, later entries wait and form one batch
 ENTRY_BYTES = 100  # that an entry costs the log besides its own
 FIRST_WINDOW = 128 << 10  # bytes, before the log has shown how fast it is
@@ -78,6 +85,8 @@ class Appends:
         self._loop = asyncio.get_running_loop()
         self._unsent: list[Sequence[Any]] = []
         self._unsent_first = 0
+        self._crowd = 0  # the most clients that waited at once, of late
+        self._joined = self._joined_ns = 0  # of them, for the unsent entries; since when
         self._sent = 0  # of the bytes that are under way
         self._batches = 0  # that are under way
         self._flushing = False
@@ -86,7 +95,7 @@ class Appends:
     def begin(self) -> None:
         """This node has become the primary, or is none any more: nothing is under way."""
         self._unsent.clear()
-        self._batches = self.under_way = self._sent = 0
+        self._batches = self.under_way = self._sent = self._crowd = self._joined = 0
         self._wake()
 
     # --- entries
@@ -147,6 +156,27 @@ class Appends:
 
     # --- batches
 
+    def join(self, clients: int, waiting: int) -> None:
+        """So many clients have sent one command each; `waiting`: all such without a reply."""
+        if self._unsent:
+            self._joined_ns = self._joined_ns if self._joined else self._host.lease_ns()
+            self._joined += clients
+            self._crowd = max(self._crowd, waiting)
+            if self.is_crowded:
+                self.send()
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether batches wait for more clients."""
+        return self._crowd >= CROWD
+
+    def _expects_more(self) -> bool:
+        if not self.is_crowded or not 0 < 4 * self._joined < 3 * self._crowd or self.is_full:
+            return False
+        if self._host.lease_ns() - self._joined_ns >= CROWD_NS:
+            self._crowd = 0  # they have gone
+        return self._crowd > 0
+
     def _flush(self) -> None:
         self._flushing = False
         self.send()
@@ -156,6 +186,12 @@ class Appends:
         more entries."""
         if not self._unsent or (self._batches >= UNACKNOWLEDGED_BATCHES and not everything):
             return
+        if not everything and self._expects_more():
+            if not self._flushing:
+                self._flushing = True
+                self._loop.call_later(GATHER_S, self._flush)
+            return
+        self._crowd, self._joined = self._crowd - self._crowd // 16, 0
         unsent, self._unsent = self._unsent, []
         size, self._sent = self.under_way - self._sent, self.under_way
         self._append_all(unsent, self._unsent_first, size)

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
+from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import NEVER_MS, Engine, Outcome
 from targets.engine.resp import NIL_ARRAY, OK, Command
 from targets.engine.table import CommandSpec, find
+from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.admission import Admission
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.connection import Connection
@@ -22,6 +24,7 @@ from targets.servers.transactions import ABORTED, Transactions, discarded
 class Transacting(Protocol):
     """A node, as `Atomic` uses it; see there."""
 
+    host: Host
     engine: Engine
     settings: Settings
     shard: Shard
@@ -31,8 +34,14 @@ class Transacting(Protocol):
     execution: Execution
     transactions: Transactions
     blocking: Blocking
+    guard: Guard
+    sessions: dict[int, Connection]
 
     def time_ms(self) -> int: ...
+
+    def end(self, session: Connection) -> None: ...
+
+    def run_own(self, session: Connection, command: Command) -> None: ...
 
 
 class Atomic:
@@ -88,14 +97,21 @@ class Atomic:
         for command in commands:
             spec = find(node.table, command)
             assert spec is not None, "only known commands are queued"
-            own = node.own.get(spec.name.encode())
-            if own is not None:
-                replies.append(session.divert(own.run, node, command))
+            refusal = (
+                None if session.user.allows_all else node.guard.refusal(session, spec, command)
+            )
+            if refusal is not None:  # an earlier command has changed its user
+                replies.append(refusal)
                 continue
-            outcome = yield node.engine.execute(command, context)
+            if spec.name.encode() in node.own:
+                replies.append(session.divert(type(node).run_own, node, command))
+                continue
+            began = node.host.spent_ns()
+            outcome = yield node.execution.start(session, command, spec, context)
             if progress.generation != generation:
                 session.abort()  # its effects are lost: the data are rebuilt
                 return
+            node.execution.note(session, command, spec, began, outcome)
             replies.append(outcome.reply)
             whole.add(outcome)
         whole.reads.update(dict.fromkeys(watched))
@@ -105,6 +121,8 @@ class Atomic:
             session.diverted_position,
         )
         node.execution.answer(session, replies, whole, after)
+        if session.number not in node.sessions:  # it has gone, and may have subscribed since
+            node.end(session)
         if session.blocked:  # the engine answered asynchronously
             session.unblock()
         yield from node.blocking.serve_all()

@@ -13,9 +13,11 @@ from typing import Any, Protocol
 from harness.points import sometimes
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
 from targets.engine.resp import Error
+from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.shard import Shard
 from targets.servers.later import Lane, Steps
+from targets.servers.statistics import Statistics
 
 
 class Waiting:
@@ -43,6 +45,8 @@ class BlockingNode(Protocol):
 
     engine: Engine
     shard: Shard
+    caches: Caches
+    statistics: Statistics
 
     @property
     def execution(self) -> Executes: ...
@@ -150,6 +154,7 @@ class Blocking:
                     sometimes("a blocked client was woken in vain")
                     if outcome.effects:
                         execution.settle(session, outcome)
+                        node.caches.answered(session)
                     if late is not None:
                         self.time_out(*late)
                     continue
@@ -157,6 +162,8 @@ class Blocking:
                 if self.remove(session) is None:  # it was disconnected meanwhile
                     execution.settle(None, outcome)
                 else:
+                    node.statistics.by_name[session.last_command].failed += isinstance(reply, Error)
+                    node.caches.read(session, () if outcome.writes else outcome.reads)
                     execution.answer(session, reply, outcome, read)
                     served.append(session)
         if len(served) > 1:

@@ -3,33 +3,61 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import Any
 
-from targets.engine.resp import Error, Push, encode
+from targets.engine.resp import Error, Push, Simple, encode
+from targets.memorydb_py.node.access.users import User
 from targets.servers.session import Server, Session
+
+
+@dataclass
+class Tracking:
+    """The options of CLIENT TRACKING. `redirect`: the client that is told instead, or 0; `broken`:
+    it has gone. `prefixes`: of BCAST. `mode`: `optin`, `optout` or nothing. `turned`: CLIENT
+    CACHING has made an exception of this command or transaction; `turns_next`: of the next.
+    `owed`: invalidations that wait for the reply to the present command; None between commands."""
+
+    redirect: int = 0
+    prefixes: tuple[bytes, ...] = ()
+    mode: str = ""
+    noloop: bool = False
+    turned: bool = False
+    turns_next: bool = False
+    broken: bool = False
+    owed: list[list[bytes] | None] | None = None
+
+    @property
+    def caches(self) -> bool:
+        """Whether the keys that the client reads now have to be noted."""
+        return not self.prefixes and self.turned == (self.mode == "optin")
 
 
 class Connection(Session):
     """A connection to a node.
 
     `replies_wanted`: the mode of CLIENT REPLY: "on", "off" or "skip". `subscriptions`: pairs of
-    kind and name, see `channels`.
+    kind and name, see `channels`. `last_command`: its name. `active_ns`: when it came, by
+    `Host.spent_ns`.
     """
 
     __slots__ = (
-        "has_waited",
-        "last_command", "library", "name", "readonly", "replies_wanted", "since", "subscriptions",
+        "active_ns", "has_waited", "last_command", "library", "name", "readonly",
+        "replies_wanted", "since", "subscriptions", "tracking", "user",
     )  # fmt: skip
 
-    def __init__(self, server: Server[Any], number: int, *, trusted: bool) -> None:
+    def __init__(self, server: Server[Any], number: int, user: User, *, trusted: bool) -> None:
         super().__init__(server, number, trusted=trusted)
         self.name = b""
+        self.user = user
+        self.tracking: Tracking | None = None
+        self.active_ns = 0
         self.library: dict[bytes, bytes] = {}
         self.readonly = False
         self.replies_wanted = "on"
         self.subscriptions: dict[tuple[bytes, bytes], None] = {}
         self.since = asyncio.get_running_loop().time()
-        self.last_command = b""
+        self.last_command = "NULL"
         self.has_waited = False  # until the log had taken more
 
     @property
@@ -49,6 +77,48 @@ class Connection(Session):
             and self._requests.trusted
             and self.replies_wanted == "on"
             and not self.subscriptions
+            and self.tracking is None
+            and self.user.allows_all
+        )
+
+    def address(self, end: str = "peername") -> str:
+        """Return `host:port` of the client; of the node for `sockname`."""
+        host, port, *_ = self.transport.get_extra_info(end) or ("?", 0)
+        return f"{host}:{port}"
+
+    def last(self) -> tuple[int, str]:
+        """Return when its last command came, and which it was."""
+        get_ns = 0 if self.front is None else self.front.last_get_ns()
+        return max((self.active_ns, self.last_command), (get_ns, "GET"))
+
+    def described(self, now_ns: int, flags: str = "", executing: int = 0) -> str:
+        """Return its line of CLIENT LIST. `flags`: besides those that it knows itself.
+        `executing`: bytes of its command that count as not executed.
+        A buffer of Redis that a node has not has the size 0."""
+        tracking, queued = self.tracking, self.queued or ()
+        flags += "P" * bool(self.subscriptions) + "x" * (self.queued is not None)
+        flags += "t" * (tracking is not None) + "B" * bool(tracking and tracking.prefixes)
+        flags += "d" * self.touched + "r" * self.readonly
+        active_ns, command = self.last()
+        kinds = [kind for kind, _ in self.subscriptions]
+        own = self.transport.get_extra_info("socket")
+        queued_bytes = sum(len(word) for command in queued for word in command)
+        texts = self.name, self.user.name, *(self.library.get(n, b"") for n in (b"name", b"ver"))
+        name, user, library, version = (text.decode(errors="backslashreplace") for text in texts)
+        return (
+            f"id={self.number} addr={self.address()} laddr={self.address('sockname')} "
+            f"fd={-1 if own is None else own.fileno()} name={name} "
+            f"age={int(asyncio.get_running_loop().time() - self.since)} "
+            f"idle={(now_ns - active_ns) // 10**9} flags={flags or 'N'} db=0 "
+            f"sub={kinds.count(b'')} psub={kinds.count(b'p')} ssub={kinds.count(b's')} "
+            f"multi={-1 if self.queued is None else len(queued)} "
+            f"qbuf={self.unexecuted_bytes + executing} qbuf-free=0 argv-mem=0 "
+            f"multi-mem={queued_bytes} rbs=0 rbp=0 obl=0 oll={self.parked} "
+            f"omem={self.unsent_bytes} "
+            f"tot-mem={self.unexecuted_bytes + queued_bytes + self.unsent_bytes} events=r "
+            f"cmd={command.lower()} user={user} "
+            f"redir={-1 if tracking is None else tracking.redirect} resp={self.protocol} "
+            f"lib-name={library} lib-ver={version} parked={self.parked}"
         )
 
     @property
@@ -67,7 +137,7 @@ class Connection(Session):
             if self.replies_wanted == "skip":
                 self.replies_wanted = "on"
 
-    def push(self, message: Push) -> None:
+    def push(self, message: Push | Simple) -> None:
         """Send a message that is not a reply, after the replies before it."""
         if not self.closing:
             self.send(encode(message, self.protocol))

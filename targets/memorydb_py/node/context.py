@@ -28,7 +28,9 @@ class NodeContext:
     reach them. `shard`: the name of the shard, and of its log. `slots`: those that the shard owns
     when its log begins. `objects`: the store of snapshots, or None. `usage`: returns the resource
     usage of the process, by default zeros. `checks_replies`: whether each reply is checked to wait
-    for what it shows, which takes time, see `shown`."""
+    for what it shows, which takes time, see `shown`. `users`: the text of a file of them, see
+    `access`. `has_sockets`: its clients come by plain sockets of the system, which a native front
+    can take over."""
 
     nodes: Mapping[str, Address]
     shard: str = FIRST
@@ -36,3 +38,5 @@ class NodeContext:
     objects: ObjectStore | None = None
     usage: Callable[[], Usage] = Usage
     checks_replies: bool = False
+    users: bytes = b""
+    has_sockets: bool = False

@@ -14,13 +14,17 @@ from harness.points import sometimes
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
 from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import READONLY, Admission
 from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.channels import Channels
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.routing import Routing
+from targets.memorydb_py.node.notifications import messages_of
+from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.shown import check_shown
@@ -44,6 +48,9 @@ class Executing(Protocol):
     transactions: Transactions
     blocking: Blocking
     statistics: Statistics
+    activity: Activity
+    caches: Caches
+    scripts: Scripts
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
 
@@ -63,6 +70,9 @@ class Execution:
         # Read for every command, so without attribute look-ups on their owners.
         self._watchers = node.transactions.watchers
         self._blockers, self._ready = node.blocking.by_key, node.blocking.ready
+        self._cached, self._monitors = node.caches.clients, node.activity.monitors
+        self._spent_ns, self._ran = node.host.spent_ns, node.activity.ran
+        self._statistics = node.statistics
         # A replica refuses writes, and shows keys that have expired until a DEL of the primary
         # arrives.
         self._circumstances = Context(
@@ -93,29 +103,69 @@ class Execution:
         serving = self._admission.serving
         room = self._node.settings.max_record_bytes if spec.nested else None
         context = self._at(serving or not spec.write, False, room)
-        outcome = self._engine.execute(command, context)
+        began = self._spent_ns()
+        if spec.nested or self._monitors:
+            outcome = self.start(session, command, spec, context)
+        else:
+            outcome = self._engine.execute(command, context)
         if isinstance(outcome, Outcome):
+            if session.tracking is None:
+                self._ran(session, spec, command, began, outcome.reply)
+            else:
+                self.note(session, command, spec, began, outcome)
             self._answer(session, spec, outcome)
         else:
-            self._lane.do(self._answer_later(session, spec, outcome))
+            self._lane.do(self._answer_later(session, command, spec, began, outcome))
         if self._ready:
             self._node.blocking.serve()
+
+    def start(
+        self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
+    ) -> Outcome | Awaitable[Outcome]:
+        """Give a client's command to the engine."""
+        if self._monitors:
+            self._node.activity.show(session.address(), spec, command)
+        if spec.nested:
+            return self._node.scripts.execute(session, command, spec, context)
+        return self._engine.execute(command, context)
+
+    def note(
+        self,
+        session: Connection,
+        command: Command,
+        spec: CommandSpec[Any],
+        began: int,
+        outcome: Outcome,
+    ) -> None:
+        """Note what a client's command has taken since `began`, and what it has read."""
+        self._ran(session, spec, command, began, outcome.reply)
+        if session.tracking is not None and "readonly" in spec.flags and not spec.nested:
+            self._node.caches.read(session, (*spec.keys_of(command), *outcome.reads))
 
     def _answer(self, session: Connection, spec: CommandSpec[Any], outcome: Outcome) -> None:
         reply = outcome.reply
         if type(reply) is Blocked:
             self.settle(session, outcome)  # deletions of keys that had expired
             self._node.blocking.add(session, reply)
+            self._node.caches.answered(session)
             return
         self.answer(session, reply, outcome)
         if not spec.write:
-            found = sum(key in self._engine.keys for key in outcome.reads)
-            statistics = self._node.statistics
-            statistics.hits += found
-            statistics.misses += len(outcome.reads) - found
+            self.count_hits(outcome)
+
+    def count_hits(self, outcome: Outcome) -> None:
+        """Count the keys that a read has found, and those that it has not."""
+        found = sum(key in self._engine.keys for key in outcome.reads)
+        self._statistics.hits += found
+        self._statistics.misses += len(outcome.reads) - found
 
     def _answer_later(
-        self, session: Connection, spec: CommandSpec[Any], coming: Awaitable[Outcome]
+        self,
+        session: Connection,
+        command: Command,
+        spec: CommandSpec[Any],
+        began: int,
+        coming: Awaitable[Outcome],
     ) -> Steps:
         session.block()
         progress = self._node.shard.progress
@@ -124,6 +174,7 @@ class Execution:
         if progress.generation != generation:
             session.abort()  # its effects are lost: the data are rebuilt
             return
+        self.note(session, command, spec, began, outcome)
         self._answer(session, spec, outcome)
         if not self._node.blocking.waits(session):
             session.unblock()
@@ -132,9 +183,13 @@ class Execution:
     def answer(self, session: Connection, reply: Any, outcome: Outcome, after: int = 0) -> None:
         """Send a reply when what its outcome shows is committed, and the entry `after`."""
         position = max(self.settle(session, outcome), after)
+        if outcome.functions:
+            position = max(position, self._tracker.functions)
         if self._checks_replies:
             check_shown(outcome, position, self._tracker)
         session.reply(reply, position)
+        if session.tracking is not None:
+            self._node.caches.answered(session)
 
     def settle(self, session: Connection | None, outcome: Outcome) -> int:
         """Append a command's effects to the log; return the position its reply waits for."""
@@ -149,16 +204,35 @@ class Execution:
                 messages = outcome.messages
                 channels = self._node.channels
                 self._node.wait_for(position, lambda _: channels.publish(messages))
+            if outcome.events:
+                self._notify(outcome, position)
+            if outcome.functions and any(e[0].upper() == b"FUNCTION" for e in effects):
+                self._tracker.functions = position
+            if self._cached:
+                self._node.caches.wrote(session, outcome)
+            self._statistics.changes += len(effects)
             if session is not None:
                 session.written = position
             if self._watchers or self._blockers:
                 self.touch(outcome.writes)
             return position
+        position = self._tracker.position(outcome.reads)
+        if outcome.events:  # of keys that were not found
+            self._notify(outcome, position)
         if outcome.whole:
             if self._tracker.waiting:
                 sometimes("all keys were looked at while some had uncommitted changes")
             return self._tracker.last
-        return self._tracker.position(outcome.reads)
+        return position
+
+    def _notify(self, outcome: Outcome, position: int) -> None:
+        """Send the keyspace notifications of an outcome when a position is committed."""
+        node = self._node
+        messages = messages_of(outcome.events, node.settings.notify_keyspace_events)
+        if position:
+            node.wait_for(position, lambda _: node.channels.deliver(messages))
+        else:
+            node.channels.deliver(messages)
 
     def touch(self, keys: Iterable[bytes]) -> None:
         """Notify the clients that watch keys, or are blocked on them, of a write."""

@@ -15,10 +15,14 @@ from typing import Protocol
 from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine
+from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import Admission
 from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.pauses import Pauses
+from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.sizes import elements
 from targets.servers.later import Lane, Steps
@@ -41,10 +45,14 @@ class Expiring(Protocol):
 
     host: Host
     engine: Engine
+    settings: Settings
     shard: Shard
     admission: Admission
     execution: Execution
     blocking: Blocking
+    activity: Activity
+    caches: Caches
+    pauses: Pauses
     statistics: Statistics
 
     @property
@@ -54,7 +62,8 @@ class Expiring(Protocol):
 
 
 class Expiry:
-    """Also disconnects clients that have exceeded the soft limit of their replies for too long."""
+    """Also disconnects clients that have been idle, or beyond the soft limit of their replies, for
+    too long, and has their caches checked."""
 
     def __init__(self, node: Expiring, lane: Lane) -> None:
         self._node = node
@@ -66,22 +75,37 @@ class Expiry:
         while True:
             for _ in range(CHECK_EVERY):
                 await asyncio.sleep(EVERY_S)
+                node.caches.check()
                 await self._delete_all()
             node.statistics.tick(asyncio.get_running_loop().time())
             for session in list(node.sessions.values()):
                 if session.soft_since is not None:
                     session.check_limit()
+            if node.settings.timeout:
+                self._disconnect_idle()
+
+    def _disconnect_idle(self) -> None:
+        node = self._node
+        now_ns = node.host.spent_ns()
+        for session in list(node.sessions.values()):
+            listens = session.subscriptions or session.number in node.activity.monitors
+            if session.blocked or session.unsent_bytes:
+                session.active_ns = now_ns
+            elif not listens and now_ns - session.last()[0] > node.settings.timeout * 10**9:
+                session.abort()
 
     async def _delete_all(self) -> None:
         """Delete what has expired, for EXPIRE_NS at most; others are served between two entries."""
         node, spent, more = self._node, 0, True
         while more and spent < EXPIRE_NS and not self._lane.busy:
-            if not node.admission.check_lease() or node.admission.overloaded():
+            if node.pauses.timer or not node.admission.check_lease() or node.admission.overloaded():
                 return
             began, before = node.host.spent_ns(), node.statistics.expired
             self._lane.do(self._delete())
             more = node.statistics.expired > before
-            spent += node.host.spent_ns() - began
+            ns = node.host.spent_ns() - began
+            node.activity.took(b"expire-cycle", ns)
+            spent += ns
             await asyncio.sleep(0)
 
     def _due(self) -> list[bytes]:
@@ -115,5 +139,6 @@ class Expiry:
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")
         node.statistics.expired += len(outcome.writes)
+        outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
         node.execution.settle(None, outcome)
         yield from node.blocking.serve_all()  # a group's stream may have expired

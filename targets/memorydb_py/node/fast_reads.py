@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
+from harness.host import Host
 from targets.engine.protocol import Engine, PlainStrings
 from targets.engine.resp import Command, encode
 from targets.memorydb_py.node.connection import Connection
@@ -17,7 +18,10 @@ AT_ONCE = 64  # GETs between two looks at the clock
 class FastReads:
     """Answers GETs that need nothing but the engine and the tracker."""
 
-    def __init__(self, engine: Engine, tracker: Tracker, statistics: Statistics) -> None:
+    def __init__(
+        self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
+    ) -> None:
+        self._spent_ns = host.spent_ns
         self._strings = engine.strings() if isinstance(engine, PlainStrings) else None
         self._tracker = tracker
         self._statistics = statistics
@@ -30,6 +34,7 @@ class FastReads:
         values, expiring = self._strings
         out, dirty = session.out, self._tracker.dirty
         done = misses = size = 0
+        began = self._spent_ns()
         while todo and done < AT_ONCE and size < WRITE_BYTES:
             command = todo[0]
             if command[0] != b"GET" or len(command) != 2 or command[1] in dirty:
@@ -45,6 +50,9 @@ class FastReads:
                 break
             todo.popleft()
             done += 1
+        if done:
+            session.last_command = "GET"
+            self._statistics.by_name["GET"].add(done, self._spent_ns() - began)
         session.out_bytes += size
         self._statistics.misses += misses
         self._statistics.hits += done - misses

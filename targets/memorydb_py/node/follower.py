@@ -7,12 +7,12 @@ all that the primary wrote, so it also tells whether this node has applied the s
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine
 from typing import Any, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.protocol import Engine, Message, Restorable
+from targets.engine.protocol import Engine, Outcome, Restorable
 from targets.engine.rdb import Malformed
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
@@ -32,12 +32,12 @@ from targets.servers.later import Lane, Steps
 class Follows(Protocol):
     """What a node implements to be notified by its `Follower`."""
 
-    def applied(self, keys: Iterable[bytes]) -> None:
-        """An entry of the log has changed these keys."""
+    def applied(self, outcome: Outcome) -> None:
+        """An entry of the log has had this outcome."""
         ...
 
-    def publish(self, messages: Sequence[Message]) -> None:
-        """An entry of the log has published these messages, which clients did not get yet."""
+    def publish(self, outcome: Outcome) -> None:
+        """An entry of the log has messages or events, which clients did not get yet."""
         ...
 
     def skipped(self) -> None:
@@ -237,9 +237,10 @@ class Follower:
             except Inapplicable as e:
                 self._refuse(batch, e)
                 return
-            self._owner.applied(outcome.writes)
-            if outcome.messages and self._delivered is not None and n > self._delivered:
-                self._owner.publish(outcome.messages)
+            news = outcome.messages or outcome.events
+            if news and self._delivered is not None and n > self._delivered:
+                self._owner.publish(outcome)
+            self._owner.applied(outcome)
         progress.add(batch)
         self._tracker.committed = batch.last
         self._log.applied(batch.last)

@@ -8,19 +8,24 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping
 from typing import Any
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.protocol import Engine, Message
+from targets.engine.encodings import DEFAULT
+from targets.engine.protocol import Adjustable, Engine, Outcome
 from targets.engine.resp import Command, Error
 from targets.engine.table import CommandSpec, find, merged
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.interface import Directory, TransactionLog
+from targets.memorydb_py.node.access.guard import Guard
+from targets.memorydb_py.node.access.users import Users
+from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import CLUSTERDOWN, Admission
 from targets.memorydb_py.node.atomic import Atomic
 from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.channels import Channels
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
@@ -31,13 +36,18 @@ from targets.memorydb_py.node.fast_reads import FastReads
 from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.news import News
 from targets.memorydb_py.node.moving.routing import Routing
+from targets.memorydb_py.node.notifications import messages_of
+from targets.memorydb_py.node.pauses import Pauses
+from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
+from targets.memorydb_py.node.shortcut import front_of
 from targets.memorydb_py.node.tracker import Tracker
 from targets.memorydb_py.node.waits import Waits
+from targets.servers.front import Front
 from targets.servers.later import Lane
 from targets.servers.statistics import Statistics
-from targets.servers.transactions import NOT_ALLOWED, Transactions
+from targets.servers.transactions import NOT_ALLOWED, Transactions, discarded
 from targets.servers.turns import Turns
 
 UNBLOCKED = Error(
@@ -45,6 +55,7 @@ UNBLOCKED = Error(
 )
 
 AT_ONCE = 16  # brief commands between two looks at the clock
+BRIEF_NS = 100_000  # that such a command never takes
 _NOT_QUEUED = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
 # The function of one of the node's own commands: it replies, or blocks the session.
@@ -77,11 +88,17 @@ class Node:
         self.committed = 0
         self.parked = 0
         self.since = 0.0  # the start, by the loop's clock
+        if isinstance(engine, Adjustable):
+            engine.answer_as(settings.version)
         self.own = commands
+        self.encodings = DEFAULT
+        self.unheeded: dict[str, str] = {}  # parameters without effect, as CONFIG SET got them
+        self.first_memory = context.usage().memory
         self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, commands])
         plain = {name: spec for name, spec in engine.commands.items() if not spec.compound}
         self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
         self._lane = lane = Lane(self._engine_failed)
+        self.front: Front | None = None
         self._accepted = 0
         self._ending: asyncio.Task[Any] | None = None
         self._waiters: dict[int, list[Callable[[int], None]]] = {}
@@ -92,6 +109,12 @@ class Node:
         self.cluster = Cluster(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
+        users = Users(self.table, settings.requirepass, context.users)
+        self.guard = Guard(users, self.time_ms, lambda s: s.described(host.spent_ns()).encode())
+        self.activity = Activity(host, self.statistics)
+        self.caches = Caches(self, self._authority)
+        self.pauses = Pauses(engine, self.table)
+        self.scripts = Scripts(self)
         self.channels = Channels(directory)
         self.transactions = Transactions(engine.keys)
         self.blocking = Blocking(self, lane)
@@ -102,15 +125,37 @@ class Node:
         self.admission = Admission(self)
         self.execution = Execution(self, lane)
         self.atomic = Atomic(self, lane)
-        self._strings = FastReads(engine, tracker, self.statistics)
+        self._strings = FastReads(host, engine, tracker, self.statistics)
+        self.adjust(settings)
         if directory is not None:
             directory.hear(self.news.heard, self.channels.hear)
 
     async def run(self) -> None:
         """Serve until the process ends."""
         self.since = asyncio.get_running_loop().time()
-        await self.host.serve(self._accept)
+        if self.context.has_sockets and self.settings.native_front:
+            self.front = front_of(self, self._lane)
+        await self.host.serve(self.front.accepting(self._accept) if self.front else self._accept)
         await asyncio.gather(self.shard.run(), Expiry(self, self._lane).run(), self.mover.run())
+
+    def adjust(self, settings: Settings) -> None:
+        """Follow new settings, and `encodings`."""
+        self.settings = settings
+        self.activity.follow(settings)
+        letters = settings.notify_keyspace_events
+        if isinstance(self.engine, Adjustable):
+            self.engine.adjust(self.encodings, events="K" in letters or "E" in letters)
+        self._notes_reads = "m" in letters or self.activity.long_ns < BRIEF_NS
+
+    @property
+    def ordinary(self) -> bool:
+        """Whether nothing has to be done about a command but to execute it."""
+        return not (self.activity.monitors or self.pauses.timer or self._notes_reads)
+
+    def _authority(self) -> Hashable:
+        shard = self.shard
+        slots = tuple(shard.slots.ranges), tuple(self.routing.frozen)
+        return shard.serves(), shard.progress.generation, slots
 
     def time_ms(self) -> int:
         """Return the time of day in milliseconds since 1970."""
@@ -131,7 +176,10 @@ class Node:
     def _accept(self) -> Connection:
         self._accepted += 1
         self.statistics.connections += 1
-        return Connection(self, self._accepted, trusted=not self.settings.requirepass)
+        users = self.guard.users
+        session = Connection(self, self._accepted, users.default, trusted=users.are_open)
+        session.active_ns = self.host.spent_ns()
+        return session
 
     def begin(self, session: Connection) -> None:
         self.sessions[session.number] = session
@@ -142,6 +190,9 @@ class Node:
         self.channels.forget(session)
         self.blocking.remove(session)
         self.waits.forget(session)
+        self.caches.end(session)
+        self.pauses.forget(session)
+        self.activity.monitors.pop(session.number, None)
 
     def over_limit(self, session: Connection, size: int) -> bool:
         limit = self.settings.output_limits["pubsub" if session.subscriptions else "normal"]
@@ -156,9 +207,13 @@ class Node:
     # --- requests
 
     def handle(self, session: Connection, todo: deque[Command]) -> None:
-        if self._lane.busy:
-            session.block()
-            self._lane.when_free(session.unblock)
+        session.active_ns = self.host.spent_ns()
+        if self._lane.busy and not self.scripts.busy:
+            if self.scripts.running is not None:
+                self.scripts.hold(session)
+            else:
+                session.block()
+                self._lane.when_free(session.unblock)
             return
         # Check the lease now, after the request arrived, which may have waited in a buffer.
         self.admission.check_lease()
@@ -169,7 +224,8 @@ class Node:
             raise
 
     def _handle_all(self, session: Connection, todo: deque[Command]) -> None:
-        admission, usual, done, look = self.admission, session.usual, 0, AT_ONCE
+        admission, done, look = self.admission, 0, AT_ONCE
+        usual = session.usual and self.ordinary and not self.scripts.busy
         while True:
             if usual and admission.serving and admission.whole and todo[0][0] == b"GET":
                 done += self._strings.answer(session, todo)
@@ -178,13 +234,13 @@ class Node:
                 done += 1
                 spec = self._plain.get(command[0])
                 if usual and spec is not None and spec.fits(command):
-                    session.last_command = command[0]
+                    session.last_command = spec.name
                     self.execution.execute(session, command, spec)
                     if spec.name not in admission.brief:
                         look = 0
                 else:
                     self._handle_any(session, command)
-                    usual, look = session.usual, 0
+                    usual, look = session.usual and self.ordinary and not self.scripts.busy, 0
             if not todo or session.blocked or session.full:
                 break
             if done >= look:
@@ -198,24 +254,58 @@ class Node:
 
     def _handle_any(self, session: Connection, command: Command) -> None:
         """Handle any command, also one of the node's own, an unknown one, or one in MULTI."""
+        tracking = session.tracking if session.queued is None else None
+        if tracking is not None:
+            tracking.turned, tracking.turns_next = tracking.turns_next, False
+        self._dispatch(session, command)
+        if tracking is not None and session.postponed:
+            tracking.turns_next = tracking.turned
+
+    def _dispatch(self, session: Connection, command: Command) -> None:
         spec = find(self.table, command)
         error = self.admission.refusal(session, command, spec)
+        if spec is not None:
+            session.last_command = spec.name
+            if error is None and self.scripts.busy and "allow_busy" not in spec.flags:
+                error = self.scripts.refusal()
+            if error is not None:
+                self.statistics.by_name[spec.name].rejected += 1
+            elif self.pauses.holds(session, command, spec):
+                return
         if session.queued is not None and not (
             spec is not None and spec.fits(command) and spec.name in _NOT_QUEUED
         ):
             self._queue(session, command, spec, error)
+        elif error is not None and session.queued is not None and session.last_command == "EXEC":
+            self.transactions.end(session)
+            session.reply(discarded(error))
         elif error is not None:
             session.reply(error)
         else:
             assert spec is not None
-            session.last_command = command[0]
-            own = self.own.get(spec.name.encode())
-            if own is not None:
-                own.run(self, session, command)
-            elif spec.name == "PING" and session.listens_only:
-                session.reply([b"pong", command[1] if len(command) > 1 else b""])
-            else:
-                self.execution.execute(session, command, spec)
+            self._execute_any(session, command, spec)
+
+    def _execute_any(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> None:
+        if spec.name.encode() in self.own:
+            self.run_own(session, command)
+        elif self.scripts.busy:
+            session.reply(self.scripts.answer(spec.name))
+        elif spec.name == "PING" and session.listens_only:
+            session.reply([b"pong", command[1] if len(command) > 1 else b""])
+        else:
+            self.execution.execute(session, command, spec)
+
+    def run_own(self, session: Connection, command: Command) -> None:
+        """Execute one of the node's own commands."""
+        spec = find(self.table, command)
+        assert spec is not None
+        began, self.statistics.last_error = self.host.spent_ns(), None
+        spec.run(self, session, command)
+        if not session.postponed:
+            error = None if spec.name == "EXEC" else self.statistics.last_error
+            self.activity.ran(session, spec, command, began, error)
+            if self.activity.monitors:
+                self.activity.show(session.address(), spec, command)
 
     def _queue(
         self,
@@ -250,14 +340,25 @@ class Node:
             for each in range(before + 1, position + 1):
                 for then in waiters.pop(each, ()):
                     then(position)
+        if self.front is not None:
+            self.front.core.release(position)
 
-    def applied(self, keys: Iterable[bytes]) -> None:
-        self.execution.touch(keys)
+    def recall(self) -> None:
+        """Take back the replies that the front holds."""
+        for session in list(self.sessions.values()):
+            if session.front is not None:
+                session.front.recall()
+
+    def applied(self, outcome: Outcome) -> None:
+        self.execution.touch(outcome.writes)
+        if self.caches.clients:
+            self.caches.wrote(None, outcome)
         if self.blocking.ready:
             self.blocking.serve()
 
-    def publish(self, messages: Sequence[Message]) -> None:
-        self.channels.deliver(messages)
+    def publish(self, outcome: Outcome) -> None:
+        events = messages_of(outcome.events, self.settings.notify_keyspace_events)
+        self.channels.deliver([*outcome.messages, *events])
 
     def skipped(self) -> None:
         """Disconnect subscribers: they would miss messages without knowing it."""
@@ -272,6 +373,7 @@ class Node:
 
     def learned(self) -> None:
         self.news.learned()
+        self.caches.check()
 
     def demoted(self) -> None:
         """Disconnect clients in WAIT, and those whose replies wait for a commit: their outcome is
@@ -279,6 +381,7 @@ class Node:
         self.admission.serving = False
         self.mover.demoted()
         self.waits.positions = {}
+        self.recall()
         self._waiters.clear()
         for session in list(self.sessions.values()):
             session.touched = session.touched or bool(session.watched)
@@ -289,6 +392,7 @@ class Node:
                 sometimes("a demotion ended a blocking command")
                 session.reply(UNBLOCKED)
                 session.unblock()
+        self.caches.check()
 
     # --- the end
 
@@ -297,6 +401,7 @@ class Node:
         self.admission.serving = False
         was_primary = self.shard.stop_serving()
         self.mover.demoted()
+        self.caches.check()
         if was_primary:
             self._ending = asyncio.get_running_loop().create_task(self.shard.hand_over(successor))
 

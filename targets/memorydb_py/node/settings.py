@@ -6,10 +6,13 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
+from targets.engine.version import REFERENCE, Version
+from targets.memorydb_py.node.notifications import normalized
 from targets.servers.options import option
 from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits
 
-ENGINE_VERSION = 3  # to be raised when effects change so that older nodes can't apply them
+ENGINE_VERSION = 4  # to be raised when effects change so that older nodes can't apply them
+VERSIONS = {"redis-7.0": REFERENCE, "valkey-8.0": Version("valkey", (8, 0))}
 MARGIN_MS = 20  # from the end of a lease to the first campaign of another node
 
 
@@ -35,6 +38,23 @@ class Settings:
     engine_version: int = option(
         ENGINE_VERSION, "the version of the entries that it appends, and the newest it applies"
     )
+    answers_as: str = option("redis-7.0", f"whose replies it gives: {' or '.join(VERSIONS)}")
+    native_front: int = option(1, "0: a real process reads and answers its clients in Python alone")
+    timeout: int = option(0, "seconds after which an idle client is disconnected, 0: never")
+    busy_reply_threshold: int = option(5000, "after how many ms of a script clients get BUSY")
+    script_limit_ms: int = option(60_000, "after how long a script is ended and undone, in ms")
+    notify_keyspace_events: str = option("", "which keyspace notifications it sends, as in Redis")
+    slowlog_log_slower_than: int = option(10_000, "microseconds of a command in SLOWLOG, -1: none")
+    slowlog_max_len: int = option(128, "how many commands SLOWLOG keeps")
+    latency_monitor_threshold: int = option(0, "ms of a command that LATENCY notes, 0: none")
+    tracking_table_max_keys: int = option(
+        1_000_000, "how many keys of clients' caches it tracks, 0: any number"
+    )
+
+    @property
+    def version(self) -> Version:
+        """Of the server whose replies it gives."""
+        return VERSIONS[self.answers_as]
 
     def backoff_of(self, lease_ms: int) -> int:
         """Return how long a replica waits after a renewal for `lease_ms`."""
@@ -73,6 +93,12 @@ class Settings:
             output_limits(self.client_output_buffer_limit)
         except ValueError as e:
             raise ValueError(f"client-output-buffer-limit: {e}") from e
+        try:
+            normalized(self.notify_keyspace_events)
+        except ValueError as e:
+            raise ValueError(f"notify-keyspace-events: {e}") from e
+        if self.answers_as not in VERSIONS:
+            raise ValueError(f"answers-as={self.answers_as}: give {' or '.join(VERSIONS)}")
         drift = self.drift_percent / 100
         longest = self.lease_ms / (1 - drift) + MARGIN_MS
         least = math.ceil(longest * (1 + drift))
@@ -83,14 +109,17 @@ class Settings:
             )
 
 
-_TEXTS = ("requirepass", "client-output-buffer-limit")
+_TEXTS = ("requirepass", "client-output-buffer-limit", "answers-as", "notify-keyspace-events")
 _BOUNDS = {
     "drift-percent": (0, 50), "lease-ms": (50, 60_000), "max-record-bytes": (1, 512 << 20),
+    "busy-reply-threshold": (0, 2**40), "slowlog-log-slower-than": (-1, 2**40),
+    "slowlog-max-len": (0, 2**40), "latency-monitor-threshold": (0, 2**40),
+    "tracking-table-max-keys": (0, 2**40), "native-front": (0, 1), "timeout": (0, 2**31),
 }  # fmt: skip
 
 
 def _number(name: str, text: str) -> int:
     least, most = _BOUNDS.get(name, (1, 2**40))
-    if not text.isdecimal() or not least <= int(text) <= most:
+    if not text.removeprefix("-").isdecimal() or len(text) > 20 or not least <= int(text) <= most:
         raise ValueError(f"{name}={text}: give a whole number between {least} and {most}")
     return int(text)

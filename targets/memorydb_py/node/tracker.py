@@ -16,16 +16,17 @@ class Tracker:
 
     `committed`: the last committed position. `waiting`: the number of entries that are not
     committed. `dirty`: for each key with uncommitted changes, the position of the last of them.
+    `functions`: that of the last change of a library of functions.
     """
 
     def __init__(self) -> None:
-        self.committed = self.waiting = 0
+        self.committed = self.waiting = self.functions = 0
         self.dirty: dict[bytes, int] = {}
         self._pending: deque[tuple[int, Collection[bytes]]] = deque()
 
     def reset(self, committed: int = 0) -> None:
         """Forget all uncommitted changes."""
-        self.committed, self.waiting = committed, 0
+        self.committed, self.waiting, self.functions = committed, 0, 0
         self.dirty.clear()
         self._pending.clear()
 

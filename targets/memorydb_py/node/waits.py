@@ -9,6 +9,8 @@ from typing import Protocol
 from harness.points import sometimes
 from targets.memorydb_py.node.connection import Connection
 
+Reply = Callable[[int], object]  # makes it of the number of replicas
+
 
 class Log(Protocol):
     """The log, as WAIT uses it."""
@@ -23,7 +25,8 @@ class Log(Protocol):
 class Wait:
     """A client in WAIT, until `wanted` replicas have applied the entry at `position`."""
 
-    def __init__(self, session: Connection, position: int, wanted: int) -> None:
+    def __init__(self, session: Connection, position: int, wanted: int, reply: Reply) -> None:
+        self.reply = reply
         self.session = session
         self.position = position
         self.wanted = wanted
@@ -50,9 +53,9 @@ class Waits:
         """Return how many replicas have applied the entry at a position."""
         return sum(applied >= position for applied in self.positions.values())
 
-    def add(self, session: Connection, wanted: int, timeout_ms: int) -> None:
+    def add(self, session: Connection, wanted: int, timeout_ms: int, reply: Reply = int) -> None:
         """Block a session until enough replicas have applied its last write, or its time-out."""
-        wait = self._waits[session.number] = Wait(session, session.written, wanted)
+        wait = self._waits[session.number] = Wait(session, session.written, wanted, reply)
         session.block()
         if self.reached(wait.position) < wanted:
             sometimes("WAIT had to wait for replicas")
@@ -76,7 +79,7 @@ class Waits:
         self.forget(wait.session)
         if self.reached(wait.position) < wait.wanted:
             sometimes("WAIT ended with fewer replicas than it wanted")
-        wait.session.reply(self.reached(wait.position))
+        wait.session.reply(wait.reply(self.reached(wait.position)))
         wait.session.unblock()
 
     def forget(self, session: Connection) -> None:

@@ -154,6 +154,10 @@ class Moves:
         return False
 
     @property
+    def under_way(self) -> bool:
+        return bool(self.outgoing or self.incoming)
+
+    @property
     def needed_after(self) -> int:
         """The n after which other shards still need this shard's log."""
         return min((out.began for out in self.outgoing.values()), default=sys.maxsize) - 1

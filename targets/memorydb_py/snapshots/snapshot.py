@@ -2,9 +2,9 @@
 
 It is an RDB file, which Redis loads too. Auxiliary fields hold the position, the log's running
 checksum up to there, a checksum of the data (as in section 4.2 of the MemoryDB paper, SIGMOD 2024),
-the primary, the engine version, and the number of this format, which is 2. A snapshot of format 1,
-first written by d120ed1, lacks the slots of the shard, as a shard then had all of them, and one of
-8f14c01 lacks the number.
+the primary, the engine version, and the number of this format: 3 if it has libraries of functions,
+else 2, which earlier releases read. A snapshot of format 1, first written by d120ed1, lacks the
+slots of the shard, as a shard then had all of them, and one of 8f14c01 lacks the number.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ POSITION, LOG_CHECKSUM, DATA_CHECKSUM, LEADER, VERSION, MOVES, FORMAT = (
     b"memorydb-position", b"memorydb-log-checksum", b"memorydb-data-checksum", b"memorydb-leader",
     b"memorydb-version", b"memorydb-moves", b"memorydb-format",
 )  # fmt: skip
-NEWEST_FORMAT = 2
+NEWEST_FORMAT = 3
 KEYS_AT_ONCE = 2000
 
 
@@ -74,7 +74,7 @@ def assemble(
     """Return a snapshot of data; `body`: an RDB file without its head and checksum."""
     file = rdb_file.assemble(body, {
         b"redis-ver": b"7.0.15",
-        FORMAT: b"%d" % NEWEST_FORMAT,
+        FORMAT: b"3" if rdb_file.has_functions(body) else b"2",
         VERSION: b"%d" % version,
         POSITION: b"%d.%d" % id,
         LOG_CHECKSUM: b"%08x" % checksum,
@@ -93,7 +93,7 @@ def read(file: bytes) -> Snapshot:
     loader = rdb_file.Loader(file)
     fields = loader.auxiliary
     its = fields.get(FORMAT, b"1").decode(errors="replace")
-    if its not in ("1", str(NEWEST_FORMAT)):
+    if its not in ("1", "2", "3"):
         raise Newer(
             f"its format is {its}, this release reads up to {NEWEST_FORMAT}: start the release "
             "that wrote it, or a later one"

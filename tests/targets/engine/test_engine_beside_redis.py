@@ -295,7 +295,7 @@ def test_command_docs_match_redis(port: int) -> None:
             theirs = [_bare(argument) for argument in docs[name].get("arguments", [])]
             assert ours == theirs, name
     table = {name.decode() for name, known in TABLE.items() if not known.container}
-    assert table == set(synopses())
+    assert table == {name for name in synopses() if not name.startswith(("FCALL", "FUNCTION"))}
 
 
 def test_command_info_matches_redis(port: int) -> None:

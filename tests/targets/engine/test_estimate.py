@@ -7,9 +7,9 @@ import random
 import pytest
 
 from targets.engine.estimate import ANY
+from targets.engine.interpreter import SOURCE_BYTES_MAX
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.scripts import SOURCE_BYTES_MAX
 from targets.engine.table import find
 
 MEMBERS = 3000

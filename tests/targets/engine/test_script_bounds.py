@@ -8,10 +8,13 @@ from typing import Any
 
 import pytest
 
+from targets.engine.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forget
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.resp import Error
-from targets.engine.scripts import MEMORY_BYTES_MAX, SECONDS_MAX, SOURCE_BYTES_MAX, forget
+from targets.engine.scripts import SECONDS_MAX
+from targets.engine.served import served_by
+from targets.engine.version import REFERENCE, Version
 
 LONG = ("ran for too long", "not enough memory", "too big", "elements", "stack overflow", "at most")
 BOMBS = {
@@ -66,6 +69,9 @@ BOMBS = {
         table.foreach(T, table.foreach)""",
     "cjson.encode, escapes": "return #cjson.encode(string.rep(string.char(1), 3e7))",
     "rep, nan": "string.rep('a', 0/0) for i=1,1e9 do local x = i end return 1",
+    "loadstring": "return loadstring('while true do pcall(function() while 1 do end end) end')()",
+    "xpcall": "while 1 do xpcall(function() while 1 do end end, function() while 1 do end end) end",
+    "map, shared": "local t={map={}} for i=1,40 do t={map={a=t, b=t}} end return t",
     "byte": "return #{string.byte(string.rep('x', 1e8), 1, -1)}",
     "upper": "local s=string.rep('x',2^25) for i=1,1e6 do s:upper() end return 1",
 }
@@ -138,7 +144,7 @@ def test_patterns_on_long_texts_give_what_they_give_on_short_ones(
     expected = run(engine, short + script)
     assert not isinstance(expected, Error)
     forget()
-    monkeypatch.setattr("targets.engine.scripts.STEPS_MAX", 0)
+    monkeypatch.setattr("targets.engine.interpreter.STEPS_MAX", 0)
     try:
         assert run(PythonEngine(), short + script) == expected
     finally:
@@ -168,9 +174,44 @@ def test_ordinary_uses_of_what_is_replaced(engine: PythonEngine) -> None:
     assert run(engine, script) == [17, [b"a", b"b"], 7, b"", 97007, 2, text, 2, 3]
 
 
-def test_what_a_script_changes_of_the_libraries_ends_with_it(engine: PythonEngine) -> None:
-    change = "string.sub, redis.call, math.more = nil, nil, 1 "
-    assert run(engine, f"{change} return tostring(string.sub) .. math.more") == b"nil1"
-    assert run(engine, "return {string.sub('abc', 2), math.more == nil}") == [b"bc", 1]
+def test_no_script_leaves_anything_in_the_libraries(engine: PythonEngine) -> None:
+    for change in ("string.sub = nil", "rawset(math, 'more', 1)", "setmetatable(redis, {})"):
+        assert "readonly" in str(run(engine, change))
+    assert run(engine, "table.insert(math, 1) table.insert(_G, 1) return #math") == 1
+    of_6_2 = PythonEngine(version=Version("redis", (6, 2)))
+    assert run(of_6_2, "math.more = 1 return math.more") == 1
+    left = "return {string.sub('abc', 2), math.more == nil, #math, #_G}"
+    assert run(engine, left) == [b"bc", 1, 0, 0]
     assert run(engine, "return redis.call('PING')") == b"PONG"
     assert "readonly" in str(run(engine, "string = 5"))
+
+
+@pytest.mark.parametrize(
+    ("body", "why"),
+    [
+        ("while true do end", "timeout"),
+        ("local s='x' for i=1,18 do s=s..s end for i=1,1e5 do local t=s..i end", "timeout"),
+        ("local s,t='x',{} for i=1,20 do s=s..s end for i=1,40 do t[i]=s..i end", "memory"),
+    ],
+)
+def test_a_library_is_refused_far_below_what_a_replica_can_load(body, why):
+    code = f"#!lua name=big\n{body} redis.register_function('f', function() end)".encode()
+    load, began = (b"FUNCTION", b"LOAD", code), time.process_time()
+    served = PythonEngine(commands=served_by(REFERENCE), clock=time.process_time_ns)
+    assert why in str(served.execute(load, Context(1000, random.Random(1))).reply)
+    assert time.process_time() - began < 1
+    if why == "memory":
+        assert served.apply([load]).reply is None
+
+
+def test_what_functions_keep_is_of_their_engine_alone(engine):
+    code = (
+        b"#!lua name=n\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)"
+    )
+    context = Context(1000, random.Random(1))
+    both = [PythonEngine(commands=served_by(REFERENCE)) for _ in range(2)]
+    for each in both:
+        each.apply([(b"FUNCTION", b"LOAD", code)])
+    for count in (1, 2):
+        assert [each.execute((b"FCALL", b"f", b"0"), context).reply for each in both] == [count] * 2
+        run(engine, "local t={} for i=1,50 do t[i]=string.rep('x', 2^20)..i end")

@@ -50,6 +50,24 @@ SCRIPTS = [
     "return redis.pcall('NOSUCH')",
     "return {err = 'MY error'}",
     "return string.format('%5.1f|%d|%s', 1.25, 7, 'x')",
+    "return loadstring('return KEYS[1]')()",
+    "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",
+    "local n = 0 for _ in pairs(bit) do n = n + 1 end return {n, type(rawget(_G, 'redis'))}",
+    "return {{double = 1.5}, {map = {a = 1}}, {set = {b = true}}, {big_number = '12'}}",
+    "return {verbatim_string = {format = 'txt', string = 'hi'}}",
+    "redis.setresp(3) redis.call('DEL', 'h') redis.call('HSET', 'h', 'f', 'v') "
+    "return {redis.call('HGETALL', 'h').map.f, type(redis.call('GET', 'no')), true, false}",
+    "redis.setresp(3) redis.call('ZADD', 'z', 0.5, 'm') return redis.call('ZSCORE', 'z', 'm')",
+    "redis.setresp(4)",
+    "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM, redis.REPL_ALL}",
+    "return {cmsgpack.unpack_one(cmsgpack.pack(1, 2), 0)}",
+    "return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 2, 1)}",
+    "return redis.pcall('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')",
+    "#!lua flags=no-writes\nredis.call('SET', KEYS[1], 'v')",
+    "#!lua flags=allow-oom\n\nreturn nothing",
+    "#!lua flags=what\nreturn 1",
+    "#!python\nreturn 1",
+    "#!lua",
     "return tostring(nil) .. type(redis) .. type(KEYS) .. #ARGV",
 ]
 
@@ -68,10 +86,10 @@ def test_a_script_returns_what_it_returns_on_redis(port: int, script: str) -> No
 
 ESCAPES = [
     "return io", "return os", "return python", "return require('os')", "return debug",
-    "return load", "return loadstring('return 1')()", "return dofile('/etc/passwd')",
+    "return load", "return loadstring('return io')()", "return dofile('/etc/passwd')",
     "return loadfile", "return package", "return newproxy", "return module",
     "return coroutine", "return getfenv()", "return setfenv(1, {})", "return collectgarbage()",
-    "return string.dump(function() end)", "return _G.os", "x = 1", "redis = 1",
+    "return loadstring(string.dump(function() end))()", "return _G.os", "x = 1", "redis = 1",
     "return getmetatable('').__index.dump", "getmetatable('').__index = nil",
     "return redis.call.__globals__", "return redis.call.func_globals",
     "return cjson.encode.__class__", "return cjson.null.__class__", "return cjson.null.x",

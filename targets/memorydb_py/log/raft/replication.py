@@ -21,6 +21,7 @@ APPEND_BYTES_MAX = 1 << 20
 UNANSWERED_BYTES_MAX = 8 << 20
 BIG_BYTES = 1 << 20  # of records, that take longer to write, send and receive than a heartbeat may
 COMMIT_DELAY_S = 0.001  # how long sending a new commit index may wait for records
+BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008  # and after a record so big: many write, so more come
 UNKNOWN_INCARNATION = -1  # incarnation of an AZ that has not answered this leader yet
 
 
@@ -80,7 +81,10 @@ class Replication:
     def commit_soon(self) -> None:
         """Send the commit index, if no other append carries it first."""
         if self._timer is None:
-            self._timer = self._loop.call_later(COMMIT_DELAY_S, self._send_commit)
+            busy = len(self._store.record(self._commit.index).payload) >= BUSY_BYTES
+            self._timer = self._loop.call_later(
+                BUSY_DELAY_S if busy else COMMIT_DELAY_S, self._send_commit
+            )
 
     def _send_commit(self) -> None:
         self._timer = None

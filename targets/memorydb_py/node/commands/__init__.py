@@ -1,7 +1,8 @@
 """The node's own commands, in addition to the engine's.
 
 `connection` has AUTH, HELLO and other commands of a connection, `transactions` MULTI and WATCH,
-`replication` WAIT, ROLE and FAILOVER; the other modules are named after their commands.
+`replication` WAIT, ROLE and FAILOVER, `observation` SLOWLOG, LATENCY and MONITOR, `server` MEMORY
+and small ones; the other modules are named after their commands.
 """
 
 from __future__ import annotations
@@ -9,7 +10,9 @@ from __future__ import annotations
 from typing import Final
 
 from targets.engine.table import merged
+from targets.engine.version import Version
 from targets.memorydb_py.node.commands import (
+    acl,
     clients,
     cluster,
     command,
@@ -18,9 +21,13 @@ from targets.memorydb_py.node.commands import (
     debugging,
     information,
     migration,
+    observation,
     replication,
+    server,
     subscriptions,
+    tracking,
     transactions,
+    valkey,
 )
 from targets.memorydb_py.node.commands.table import Commands
 
@@ -36,6 +43,15 @@ _MODULES = (
     information,
     migration,
     subscriptions,
+    acl,
+    observation,
+    server,
+    tracking,
 )
 
 COMMANDS: Final[Commands] = merged(module.COMMANDS for module in _MODULES)
+
+
+def own_commands(version: Version) -> Commands:
+    """Return those of a node that answers as a version does."""
+    return Commands(COMMANDS | valkey.COMMANDS) if version.kind == "valkey" else COMMANDS

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Callable
 
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, BadSyntax, Command, Error
-from targets.memorydb_py.node.commands.table import Commands, add_container, wrong_words
+from targets.engine.resp import OK, BadSyntax, Command, Error, pack
+from targets.engine.table import wrong_words
+from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -16,9 +17,17 @@ COMMANDS: Commands = Commands()
 _FLAGS = "noscript loading stale"
 _ADMIN = f"admin {_FLAGS}"
 _TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
+PAUSE_MS_MAX = 1 << 40
 Filter = Callable[[Connection], bool]
 
+NO_NAME = Error("ERR Client names cannot contain spaces, newlines or special characters.")
+
 add_container(COMMANDS, "CLIENT")
+
+
+def is_name(word: bytes) -> bool:
+    """Return whether a word can stand in a line of CLIENT LIST."""
+    return all(33 <= byte <= 126 for byte in word)
 
 
 @COMMANDS.command("CLIENT|ID", 2, _FLAGS)
@@ -36,10 +45,8 @@ def _getname(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("CLIENT|SETNAME", 3, _FLAGS)
 def _setname(node: Node, session: Connection, command: Command) -> None:
     """<name>: give this connection a name."""
-    if any(not 33 <= byte <= 126 for byte in command[2]):
-        session.reply(
-            Error("ERR Client names cannot contain spaces, newlines or special characters.")
-        )
+    if not is_name(command[2]):
+        session.reply(NO_NAME)
     else:
         session.name = command[2]
         session.reply(OK)
@@ -50,15 +57,18 @@ def _setinfo(node: Node, session: Connection, command: Command) -> None:
     """(LIB-NAME|LIB-VER) <value>: set name or version of the client's library."""
     if command[2].upper() not in (b"LIB-NAME", b"LIB-VER"):
         session.reply(Error("ERR Unrecognized option for CLIENT SETINFO"))
-        return
-    session.library[command[2].lower()] = command[3]
-    session.reply(OK)
+    elif not is_name(command[3]):
+        what = command[2].lower().decode()
+        session.reply(Error(f"ERR {what} cannot contain spaces, newlines or special characters."))
+    else:
+        session.library[command[2][4:].lower()] = command[3]
+        session.reply(OK)
 
 
 @COMMANDS.command("CLIENT|INFO", 2, _FLAGS)
 def _info(node: Node, session: Connection, command: Command) -> None:
     """Return the state of this connection."""
-    session.reply(_described(node, session).encode())
+    session.reply(_described(node, session, command).encode())
 
 
 @COMMANDS.command("CLIENT|LIST", -2, _ADMIN)
@@ -77,7 +87,11 @@ def _list(node: Node, session: Connection, command: Command) -> None:
     except Error as e:
         session.reply(e)
         return
-    lines = [_described(node, each) for each in node.sessions.values() if fits(each)]
+    lines = [
+        _described(node, each, command if each is session else ())
+        for each in node.sessions.values()
+        if fits(each)
+    ]
     session.reply("".join(lines).encode())
 
 
@@ -90,35 +104,22 @@ def _of_type(word: bytes) -> Filter:
     return lambda each: wanted == (b"pubsub" if each.subscriptions else b"normal")
 
 
-def _address(session: Connection) -> str:
-    host, port, *_ = session.transport.get_extra_info("peername") or ("?", 0)
-    return f"{host}:{port}"
-
-
-def _described(node: Node, session: Connection) -> str:
-    age = int(asyncio.get_running_loop().time() - session.since)
-    multi = -1 if session.queued is None else len(session.queued)
-    flags = ("r" if session.readonly else "") + ("P" if session.subscriptions else "")
-    flags += "b" if node.blocking.waits(session) else ""
-    kinds = [kind for kind, _ in session.subscriptions]
-    library = session.library
+def _described(node: Node, session: Connection, executing: Command) -> str:
+    in_buffer = executing and not node.settings.version.since(valkey=(8, 0))
+    flags = "O" * (session.number in node.activity.monitors) + "b" * session.blocked
     return (
-        f"id={session.number} addr={_address(session)} name={session.name.decode('latin-1')} "
-        f"age={age} flags={flags or 'N'} db=0 sub={kinds.count(b'')} psub={kinds.count(b'p')} "
-        f"ssub={kinds.count(b's')} multi={multi} parked={session.parked} "
-        f"cmd={session.last_command.decode('latin-1').lower()} user=default "
-        f"lib-name={library.get(b'lib-name', b'').decode('latin-1')} "
-        f"lib-ver={library.get(b'lib-ver', b'').decode('latin-1')} resp={session.protocol}\n"
+        session.described(node.host.spent_ns(), flags, len(pack(executing)) if in_buffer else 0)
+        + "\n"
     )
 
 
 @COMMANDS.command("CLIENT|KILL", -3, _ADMIN)
 def _kill(node: Node, session: Connection, command: Command) -> None:
-    """<ip:port> | (ID|ADDR|TYPE|USER|SKIPME) <value> ...: close connections."""
+    """<ip:port> | (ID|ADDR|LADDR|MAXAGE|TYPE|USER|SKIPME) <value> ...: close connections."""
     words = command[2:]
     old_form = len(words) == 1
     try:
-        filters, skips_me = ([_at(words[0])], False) if old_form else _filters(words)
+        filters, skips_me = ([_at(words[0])], False) if old_form else _filters(node, words)
     except Error as e:
         session.reply(e)
         return
@@ -131,18 +132,14 @@ def _kill(node: Node, session: Connection, command: Command) -> None:
         session.reply(OK if victims else Error("ERR No such client"))
     else:
         session.reply(len(victims))
-    for victim in victims:
-        if victim is session:
-            victim.close()
-        else:
-            victim.abort()
+    disconnect(session, victims)
 
 
-def _at(word: bytes) -> Filter:
-    return lambda each: _address(each).encode() == word
+def _at(word: bytes, end: str = "peername") -> Filter:
+    return lambda each: each.address(end).encode() == word
 
 
-def _filters(words: Command) -> tuple[list[Filter], bool]:
+def _filters(node: Node, words: Command) -> tuple[list[Filter], bool]:
     """Return the filters, and whether to skip the calling connection. Raises `Error`."""
     filters: list[Filter] = []
     skips_me = True
@@ -151,20 +148,57 @@ def _filters(words: Command) -> tuple[list[Filter], bool]:
     for option, value in zip(words[::2], words[1::2], strict=True):
         match option.upper():
             case b"ID":
-                number = integer(value, "ERR client-id should be greater than 0")
+                number = _positive(value, "client-id")
                 filters.append(lambda each, number=number: each.number == number)  # type: ignore[misc]
             case b"ADDR":
                 filters.append(_at(value))
+            case b"LADDR":
+                filters.append(_at(value, "sockname"))
+            case b"MAXAGE" if node.settings.version.since((7, 4), (8, 0)):
+                integer(value, "ERR maxage is not an integer or out of range")
+                before = asyncio.get_running_loop().time() - _positive(value, "maxage")
+                filters.append(lambda each, before=before: each.since <= before)  # type: ignore[misc]
             case b"TYPE":
                 filters.append(_of_type(value))
             case b"USER":
-                if value != b"default":
+                if value not in node.guard.users:
                     raise Error(f"ERR No such user '{value.decode('latin-1')}'")
+                filters.append(lambda each, name=value: each.user.name == name)  # type: ignore[misc]
             case b"SKIPME" if value.upper() in (b"YES", b"NO"):
                 skips_me = value.upper() == b"YES"
             case _:
                 raise BadSyntax
     return filters, skips_me
+
+
+def _positive(word: bytes, what: str) -> int:
+    wrong = f"ERR {what} should be greater than 0"
+    if (number := integer(word, wrong)) <= 0:
+        raise Error(wrong)
+    return number
+
+
+@COMMANDS.command("CLIENT|PAUSE", -3, _ADMIN)
+@replying
+def _pause(node: Node, session: Connection, command: Command) -> bytes:
+    """<ms> [WRITE|ALL]: let commands wait, all or those that may write."""
+    mode = command[3].upper() if len(command) > 3 else b"ALL"
+    if len(command) > 4:
+        raise wrong_words(command)
+    if mode not in (b"WRITE", b"ALL"):
+        raise Error("ERR CLIENT PAUSE mode must be WRITE or ALL")
+    ms = integer(command[2], "ERR timeout is not an integer or out of range")
+    if ms < 0:
+        raise Error("ERR timeout is negative")
+    node.pauses.begin(min(ms, PAUSE_MS_MAX), of_all=mode == b"ALL")
+    return OK
+
+
+@COMMANDS.command("CLIENT|UNPAUSE", 2, _ADMIN)
+def _unpause(node: Node, session: Connection, command: Command) -> None:
+    """End a pause."""
+    node.pauses.end()
+    session.reply(OK)
 
 
 @COMMANDS.command("CLIENT|UNBLOCK", -3, _ADMIN)

@@ -221,6 +221,18 @@ def _forget(node: Node, session: Connection, command: Command) -> None:
         session.reply(OK)
 
 
+@COMMANDS.command("CLUSTER|RESET", -2, "admin noscript stale")
+def _reset(node: Node, session: Connection, command: Command) -> None:
+    """Return an error: the log says what a node has."""
+    session.reply(Error("ERR CLUSTER RESET can't be called: the log says what a node has"))
+
+
+@subcommand(COMMANDS, "LINKS")
+def _links(node: Node) -> Any:
+    """Return the links to other nodes: none, as nodes talk through the log."""
+    return []
+
+
 @subcommand(COMMANDS, "MYID")
 def _my_id(node: Node) -> Any:
     """Return the id of this node."""

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from targets.engine.descriptions import (
     Table,
-    categories,
     documentation,
     information,
     names_of,
 )
 from targets.engine.keys import matches
-from targets.engine.resp import BadSyntax, Command, Error
+from targets.engine.permissions import categories_of, uses
+from targets.engine.resp import BadSyntax, Command, Error, Members, Simple
 from targets.engine.table import find
-from targets.memorydb_py.node.commands.table import Commands, add_container
+from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -47,7 +48,7 @@ def _count(node: Node, session: Connection, command: Command) -> None:
 def _list(node: Node, session: Connection, command: Command) -> None:
     """[FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]: return names of commands."""
     words = command[2:]
-    names = [name.lower() for name in names_of(node.table)]
+    names = [name.lower() for name in node.table]
     if words:
         how = words[1].upper() if len(words) == 3 and words[0].upper() == b"FILTERBY" else b""
         if how == b"PATTERN":
@@ -55,8 +56,8 @@ def _list(node: Node, session: Connection, command: Command) -> None:
         elif how == b"MODULE":
             names = []
         elif how == b"ACLCAT":
-            table, wanted = node.table, b"@" + words[2].lower()
-            names = [n for n in names if wanted in categories(table[n.upper()])]
+            table, wanted = node.table, words[2].lower().decode("latin-1")
+            names = [n for n in names if wanted in categories_of(table[n.upper()])]
         else:
             session.reply(BadSyntax())
             return
@@ -70,16 +71,29 @@ def _command_docs(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("COMMAND|GETKEYS", -4, _FLAGS)
-def _getkeys(node: Node, session: Connection, command: Command) -> None:
+@replying
+def _getkeys(node: Node, session: Connection, command: Command) -> list[bytes]:
     """<command> <arg> ...: return the keys of a command."""
-    session.reply(_keys_of(node.table, command[2:]))
+    return [key for key, _ in _keys_of(node.table, command[2:])]
 
 
-def _keys_of(table: Table, command: Command) -> Any:
-    entry = find(table, command)
-    if entry is None:
-        return Error("ERR Invalid command specified")
-    if not entry.fits(command):
-        return Error("ERR Invalid number of arguments specified for command")
-    keys = list(entry.keys_of(command))
-    return keys or Error("ERR The command has no key arguments")
+@COMMANDS.command("COMMAND|GETKEYSANDFLAGS", -4, _FLAGS)
+@replying
+def _getkeysandflags(node: Node, session: Connection, command: Command) -> list[Any]:
+    """<command> <arg> ...: return the keys of a command, and what it does to each."""
+    return [
+        [key, Members(Simple(flag.encode()) for flag in flags)]
+        for key, flags in _keys_of(node.table, command[2:])
+    ]
+
+
+def _keys_of(table: Table, command: Command) -> list[tuple[bytes, Sequence[str]]]:
+    spec = find(table, command)
+    if spec is None:
+        raise Error("ERR Invalid command specified")
+    if not spec.fits(command):
+        raise Error("ERR Invalid number of arguments specified for command")
+    keys = uses(spec, command)
+    if not keys and not spec.nested:
+        raise Error("ERR The command has no key arguments")
+    return keys

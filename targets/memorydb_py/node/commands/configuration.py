@@ -2,45 +2,62 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import asdict
 
+from targets.engine.encodings import Encodings
 from targets.engine.keys import matches
-from targets.engine.objects import LISTPACK_BYTES_MAX
-from targets.engine.parsing import printable
+from targets.engine.parsing import integer, printable
 from targets.engine.resp import OK, BadSyntax, Command, Error, Map
-from targets.memorydb_py.node.commands.table import Commands, add_container
+from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
+from targets.memorydb_py.node.notifications import normalized
 from targets.memorydb_py.node.settings import Settings
 from targets.servers.output_limits import output_limits, shown
 
 COMMANDS: Commands = Commands()
 
-LIMITS = "client-output-buffer-limit"
+LIMITS, EVENTS = "client-output-buffer-limit", "notify-keyspace-events"
 _FLAGS = "admin noscript loading stale"
 # The lease and the backoff are not among them: all nodes of a shard have to agree on them.
-CHANGEABLE = ("max-waiting", "max-record-bytes", "requirepass", LIMITS)
+CHANGEABLE = (
+    "max-waiting", "max-record-bytes", "requirepass", LIMITS, EVENTS, "busy-reply-threshold",
+    "script-limit-ms", "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold",
+    "tracking-table-max-keys", "timeout",
+)  # fmt: skip
 # Parameters of Redis that clients and tools query, with the values that hold here.
 FIXED = {
-    "appendonly": "no", "cluster-enabled": "yes", "databases": "1", "maxmemory": "0",
-    "maxmemory-policy": "noeviction", "notify-keyspace-events": "",
-    "proto-max-bulk-len": "536870912", "replica-read-only": "yes", "save": "", "timeout": "0",
-    "hash-max-listpack-entries": "512", "hash-max-listpack-value": str(LISTPACK_BYTES_MAX),
-    "set-max-intset-entries": "512", "zset-max-listpack-entries": "128",
-    "zset-max-listpack-value": str(LISTPACK_BYTES_MAX),
+    "cluster-enabled": "yes", "databases": "1", "hll-sparse-max-bytes": "3000", "maxmemory": "0",
+    "maxmemory-policy": "noeviction", "min-replicas-to-write": "0",
+    "proto-max-bulk-len": "536870912", "replica-read-only": "yes",
 }  # fmt: skip
+# Parameters of what a node has not: files of its own, compressed lists, a cron, threads that free
+# memory. Set-ups that are made for Redis set them, so they are taken and told again.
+WITHOUT_EFFECT = {
+    "appendonly": "no", "aof-use-rdb-preamble": "yes", "save": "", "list-compress-depth": "0",
+    "hz": "10", "lazyfree-lazy-server-del": "no", "sanitize-dump-payload": "yes",
+}  # fmt: skip
+_ALIASES = {"lua-time-limit": "busy-reply-threshold"} | {
+    name.replace("_", "-").replace("listpack", "ziplist"): name.replace("_", "-")
+    for name in Encodings._fields
+    if "listpack" in name and not name.startswith("set")
+}
 
 add_container(COMMANDS, "CONFIG")
 
 
-def _given(settings: Settings) -> dict[str, str]:
-    return {name.replace("_", "-"): str(value) for name, value in asdict(settings).items()}
+def _texts(fields: Mapping[str, object]) -> dict[str, str]:
+    return {name.replace("_", "-"): str(value) for name, value in fields.items()}
 
 
 def parameters(node: Node) -> dict[str, str]:
     """Return the values of all parameters, by name."""
     port = node.cluster.addresses.get(node.host.name, ("", 0))[1]
-    return {**FIXED, "port": str(port), **_given(node.settings)}
+    found = {**FIXED, **WITHOUT_EFFECT, **node.unheeded, "port": str(port)}
+    found |= _texts(node.encodings._asdict()) | _texts(asdict(node.settings))
+    found[EVENTS] = normalized(found[EVENTS])
+    return found | {alias: found[name] for alias, name in _ALIASES.items()}
 
 
 @COMMANDS.command("CONFIG|GET", -3, _FLAGS)
@@ -57,43 +74,62 @@ def _get(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("CONFIG|SET", -4, _FLAGS)
-def _set(node: Node, session: Connection, command: Command) -> None:
+@replying
+def _set(node: Node, session: Connection, command: Command) -> bytes:
     """<name> <value> ...: change parameters, all or none."""
     if len(command) % 2:
-        session.reply(BadSyntax())
-        return
-    try:
-        node.settings = changed(node, command[2:])
-    except Error as e:
-        session.reply(e)
-    else:
-        session.reply(OK)
+        raise BadSyntax
+    changes = _changes(node, command[2:])
+    settings, encodings = _settings(node.settings, changes), _encodings(node.encodings, changes)
+    if settings.requirepass != node.settings.requirepass:
+        node.guard.users.require(settings.requirepass)
+    node.encodings = encodings
+    node.unheeded |= {name: text for name, text in changes.items() if name in WITHOUT_EFFECT}
+    node.adjust(settings)
+    return OK
 
 
-def changed(node: Node, words: Command) -> Settings:
-    """Return the settings after CONFIG SET with these names and values. Raises `Error`."""
-    now, given = parameters(node), _given(node.settings)
-    seen: dict[str, None] = {}
+def _changes(node: Node, words: Command) -> dict[str, str]:
+    """Return the new values by name; raises `Error` for a parameter that can't be changed."""
+    now, changes = parameters(node), dict[str, str]()
     for word, value in zip(words[::2], words[1::2], strict=True):
-        name, text = word.decode("latin-1").lower(), value.decode(errors="surrogateescape")
+        given, text = word.decode("latin-1").lower(), value.decode(errors="surrogateescape")
+        name = _ALIASES.get(given, given)
         if name not in now:
             raise Error(
                 f"ERR Unknown option or number of arguments for CONFIG SET - '{printable(word)}'"
             )
-        if name in seen:
-            raise _failed(name, "duplicate parameter")
-        seen[name] = None
-        if name not in CHANGEABLE:
-            if text != now[name]:
-                raise _failed(name, "can't set immutable config")
-            continue
-        try:
-            Settings.parse({name: text})
-        except ValueError as e:
-            raise _failed(name, str(e)) from e
-        # Classes of clients that are not named keep their limits.
-        given[name] = text if name != LIMITS else shown(output_limits(text, given[name]))
+        if name in changes:
+            raise _failed(given, "duplicate parameter")
+        free = name in CHANGEABLE or name in WITHOUT_EFFECT
+        if not free and name.replace("-", "_") not in Encodings._fields and text != now[name]:
+            raise _failed(given, "can't set immutable config")
+        changes[name] = text
+    return changes
+
+
+def _settings(before: Settings, changes: Mapping[str, str]) -> Settings:
+    given = _texts(asdict(before))
+    for name, text in changes.items():
+        if name in CHANGEABLE:
+            try:
+                Settings.parse({name: text})
+            except ValueError as e:
+                raise _failed(name, str(e)) from e
+            # Classes of clients that are not named keep their limits.
+            given[name] = text if name != LIMITS else shown(output_limits(text, given[name]))
     return Settings.parse(given)
+
+
+def _encodings(before: Encodings, changes: Mapping[str, str]) -> Encodings:
+    given = {}
+    for name, text in changes.items():
+        if (field := name.replace("-", "_")) in Encodings._fields:
+            wrong = str(_failed(name, "argument couldn't be parsed into an integer"))
+            given[field] = integer(text.encode(errors="surrogateescape"), wrong)
+            if given[field] < 0 and not name.startswith("list"):
+                raise _failed(name, "argument must not be negative")
+    return before._replace(**given)
 
 
 def _failed(name: str, why: str) -> Error:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from targets.engine.parsing import integer, printable
 from targets.engine.resp import OK, BadSyntax, Command, Error, Map, Simple
-from targets.memorydb_py.node.commands.information import COMPATIBLE_WITH
+from targets.memorydb_py.node.commands.clients import NO_NAME, is_name
+from targets.memorydb_py.node.commands.information import compatible
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -18,7 +19,7 @@ def _auth(node: Node, session: Connection, command: Command) -> None:
     if len(command) > 3:
         session.reply(BadSyntax())
         return
-    if not node.settings.requirepass and len(command) == 2:
+    if node.guard.users.default.nopass and len(command) == 2:
         session.reply(
             Error(
                 "ERR AUTH <password> called without any password configured for the default "
@@ -27,15 +28,7 @@ def _auth(node: Node, session: Connection, command: Command) -> None:
         )
         return
     user, password = (b"default", command[1]) if len(command) == 2 else command[1:3]
-    session.reply(OK if _logs_in(node, session, user, password) else WRONG_PASSWORD)
-
-
-def _logs_in(node: Node, session: Connection, user: bytes, password: bytes) -> bool:
-    wanted = node.settings.requirepass.encode(errors="surrogateescape")
-    if user != b"default" or (wanted and password != wanted):
-        return False
-    session.trusted = True
-    return True
+    session.reply(OK if node.guard.logs_in(session, user, password) else WRONG_PASSWORD)
 
 
 @COMMANDS.command("HELLO", -1, "noscript loading stale fast no_auth no_multi allow_busy")
@@ -57,11 +50,14 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
     while words:
         word = words.pop(0).upper()
         if word == b"AUTH" and len(words) >= 2:
-            if not _logs_in(node, session, words.pop(0), words.pop(0)):
+            if not node.guard.logs_in(session, words.pop(0), words.pop(0)):
                 session.reply(WRONG_PASSWORD)
                 return
         elif word == b"SETNAME" and words:
             name = words.pop(0)
+            if not is_name(name):
+                session.reply(NO_NAME)
+                return
         else:
             session.reply(Error(f"ERR Syntax error in HELLO option '{printable(word)}'"))
             return
@@ -81,7 +77,7 @@ def _hello(node: Node, session: Connection, command: Command) -> None:
         Map(
             [
                 (b"server", b"redis"),
-                (b"version", COMPATIBLE_WITH.encode()),
+                (b"version", compatible(node).encode()),
                 (b"proto", version),
                 (b"id", session.number),
                 (b"mode", b"cluster"),
@@ -104,7 +100,9 @@ def _reset(node: Node, session: Connection, command: Command) -> None:
     session.protocol, session.name, session.readonly = 2, b"", False
     session.replies_wanted = "on"
     node.channels.forget(session)
-    session.trusted = not node.settings.requirepass
+    node.caches.end(session)
+    node.activity.monitors.pop(session.number, None)
+    session.user, session.trusted = node.guard.users.default, node.guard.users.are_open
     session.reply(Simple(b"RESET"))
 
 

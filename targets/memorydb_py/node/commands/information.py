@@ -6,23 +6,32 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from targets.engine.protocol import Scripted
 from targets.engine.resp import Command
+from targets.engine.version import compatible_with
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
 COMMANDS: Commands = Commands()
 
-COMPATIBLE_WITH = "7.0.15"
 VERSION = "0.1.0"
+PERCENTILES = (50, 99, 99.9)
+_ON_REQUEST = ("commandstats", "latencystats")
+
+
+def compatible(node: Node) -> str:
+    """Return the version of Redis whose replies a node gives."""
+    return ".".join(map(str, compatible_with(node.settings.version)))
 
 
 def information(node: Node, sections: Sequence[str]) -> str:
-    """Return the text of these sections of INFO, or of all if none is given."""
-    everything = not sections or set(sections) & {"all", "everything", "default"}
+    """Return the text of these sections of INFO, or of the usual ones if none is given."""
+    everything = "all" in sections or "everything" in sections
+    usual = not sections or "default" in sections
     parts = []
     for name, lines in _SECTIONS.items():
-        if everything or name in sections:
+        if everything or name in sections or (usual and name not in _ON_REQUEST):
             fields = [f"{key}:{value}" for key, value in lines(node).items()]
             parts.append("\r\n".join([f"# {name.capitalize()}", *fields, ""]))
     return "\r\n".join(parts)
@@ -31,9 +40,10 @@ def information(node: Node, sections: Sequence[str]) -> str:
 def _server(node: Node) -> dict[str, Any]:
     up_s = int(asyncio.get_running_loop().time() - node.since)
     return {
-        "redis_version": COMPATIBLE_WITH,
+        "redis_version": compatible(node),
         "memorydb_py_version": VERSION,
         "engine_version": node.settings.engine_version,
+        "native_front": int(node.front is not None),
         "redis_mode": "cluster",
         "arch_bits": 64,
         "process_id": node.context.usage().process_id,
@@ -50,19 +60,36 @@ def _clients(node: Node) -> dict[str, Any]:
         "connected_clients": len(node.sessions),
         "blocked_clients": sum(s.blocked for s in sessions),
         "pubsub_clients": sum(bool(s.subscriptions) for s in sessions),
-        "parked_replies": node.parked,
+        "tracking_clients": len(node.caches.clients),
+        "watching_clients": sum(bool(s.watched) for s in sessions),
+        "total_watched_keys": len(node.transactions.watchers),
+        "total_blocking_keys": len(node.blocking.by_key),
+        "total_blocking_keys_on_nokey": sum(_in_groups(node, key) for key in node.blocking.by_key),
+        "parked_replies": node.parked + (node.front.core.held() if node.front else 0),
     }
+
+
+def _in_groups(node: Node, key: bytes) -> bool:
+    """Return whether a client is blocked on a key that is woken when the key is deleted."""
+    return any(its.again[key][0].upper() == b"XREADGROUP" for _, its in node.blocking.of(key))
 
 
 def _memory(node: Node) -> dict[str, Any]:
     """Return the memory of the whole process: that of the data alone is not known."""
-    usage = node.context.usage()
+    usage, engine = node.context.usage(), node.engine
+    scripts, libraries, functions = engine.scripts() if isinstance(engine, Scripted) else (0, 0, 0)
     return {
         "used_memory": usage.memory,
         "used_memory_human": _human(usage.memory),
         "used_memory_rss": usage.memory,
         "used_memory_peak": usage.memory_peak,
         "used_memory_peak_human": _human(usage.memory_peak),
+        "used_memory_startup": node.first_memory,
+        "number_of_cached_scripts": scripts,
+        "number_of_functions": functions,
+        "number_of_libraries": libraries,
+        "mem_allocator": "python",
+        "lazyfree_pending_objects": 0,
         "maxmemory": 0,
         "maxmemory_policy": "noeviction",
     }
@@ -82,15 +109,17 @@ def _persistence(node: Node) -> dict[str, Any]:
     return {
         "loading": int(node.shard.role == "replica" and not node.shard.follower.ready),
         "async_loading": 0,
-        "rdb_changes_since_last_save": 0,
+        "rdb_changes_since_last_save": node.statistics.changes,
         "rdb_bgsave_in_progress": 0,
         "aof_enabled": 0,
         "aof_rewrite_in_progress": 0,
+        "aof_rewrite_scheduled": 0,
     }
 
 
 def _stats(node: Node) -> dict[str, Any]:
-    counted, listeners = node.statistics, node.channels.listeners
+    counted, listeners, caches = node.statistics, node.channels.listeners, node.caches
+    prefixes = {p for s in caches.clients.values() if s.tracking for p in s.tracking.prefixes}
     return {
         "total_connections_received": counted.connections,
         "total_commands_processed": counted.commands,
@@ -106,6 +135,10 @@ def _stats(node: Node) -> dict[str, Any]:
         "pubsub_patterns": len(listeners[b"p"]),
         "pubsubshard_channels": len(listeners[b"s"]),
         "latest_fork_usec": 0,
+        "migrate_cached_sockets": 0,
+        "tracking_total_keys": len(caches.readers),
+        "tracking_total_items": sum(map(len, caches.readers.values())),
+        "tracking_total_prefixes": len(prefixes),
         "total_error_replies": sum(counted.errors.values()),
     }
 
@@ -118,6 +151,32 @@ def _cpu(node: Node) -> dict[str, Any]:
 def _errorstats(node: Node) -> dict[str, Any]:
     counted = sorted(node.statistics.errors.items())
     return {f"errorstat_{word}": f"count={count}" for word, count in counted}
+
+
+def _commandstats(node: Node) -> dict[str, Any]:
+    fields = {}
+    for name, its in node.statistics.by_name.items():
+        calls, us = sum(its.by_bits), its.ns // 1000
+        if calls or its.rejected:
+            fields[f"cmdstat_{name.lower()}"] = (
+                f"calls={calls},usec={us},usec_per_call={us / max(calls, 1):.2f},"
+                f"rejected_calls={its.rejected},failed_calls={its.failed}"
+            )
+    return fields
+
+
+def _latencystats(node: Node) -> dict[str, Any]:
+    """Return percentiles, each rounded up to a power of two."""
+    fields = {}
+    for name, calls in node.statistics.by_name.items():
+        if below := calls.below():
+            times = (
+                (p, next(ns for ns, count in below if 100 * count >= p * below[-1][1]))
+                for p in PERCENTILES
+            )
+            text = ",".join(f"p{p}={ns / 1000:.3f}" for p, ns in times)
+            fields[f"latency_percentiles_usec_{name.lower()}"] = text
+    return fields
 
 
 def _replication(node: Node) -> dict[str, Any]:
@@ -164,7 +223,9 @@ _SECTIONS: dict[str, Callable[[Node], dict[str, Any]]] = {
     "replication": _replication,
     "cpu": _cpu,
     "modules": lambda node: {},
+    "commandstats": _commandstats,
     "errorstats": _errorstats,
+    "latencystats": _latencystats,
     "cluster": _cluster,
     "keyspace": _keyspace,
 }

@@ -9,20 +9,26 @@ from targets.engine.resp import OK, BadSyntax, Command, Encoded, Error, encode
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
+from targets.memorydb_py.node.waits import Reply
 
 COMMANDS: Commands = Commands()
 
 
 @COMMANDS.command("WAIT", 3, "noscript")
 def _wait(node: Node, session: Connection, command: Command) -> None:
+    wait_for_replicas(node, session, command, int)
+
+
+def wait_for_replicas(node: Node, session: Connection, command: Command, reply: Reply) -> None:
+    """Execute a command that ends with a number of replicas and a time-out."""
     try:
-        wanted = integer(command[1])
-        timeout_ms = integer(command[2], "ERR timeout is not an integer or out of range")
+        wanted = integer(command[-2])
+        timeout_ms = integer(command[-1], "ERR timeout is not an integer or out of range")
     except Error as e:
         session.reply(e)
         return
     if session.diverted is not None:  # within EXEC it does not wait
-        session.reply(node.waits.reached(session.written))
+        session.reply(reply(node.waits.reached(session.written)))
     elif timeout_ms < 0:
         session.reply(Error("ERR timeout is negative"))
     elif not node.serving and not node.admission.waits_for_renewal(session, command):
@@ -34,7 +40,7 @@ def _wait(node: Node, session: Connection, command: Command) -> None:
             )
         )
     elif node.serving:
-        node.waits.add(session, wanted, timeout_ms)
+        node.waits.add(session, wanted, timeout_ms, reply)
 
 
 @COMMANDS.command("ROLE", 1, "noscript loading stale fast")

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from targets.engine.keys import matches
 from targets.engine.resp import Command, Push
+from targets.engine.table import wrong_words
 from targets.memorydb_py.node.admission import CROSSSLOT
 from targets.memorydb_py.node.channels import Listeners
-from targets.memorydb_py.node.commands.table import Commands, add_container, wrong_words
+from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.slots.hashing import crosses_slots, slot_of
 
 COMMANDS: Commands = Commands()
 
-_FLAGS = "pubsub noscript loading stale no_multi"
+_FLAGS = "pubsub noscript loading stale"
 _PUBSUB = "pubsub loading stale"
 _EVERY = (1, -1, 1)
 
@@ -21,6 +24,17 @@ _EVERY = (1, -1, 1)
 def _count(session: Connection, kind: bytes) -> int:
     """Return the number of shard channels, or of channels and patterns together."""
     return sum((k == b"s") == (kind == b"s") for k, _ in session.subscriptions)
+
+
+def _confirm(session: Connection, message: Push) -> None:
+    """Confirm a change, whatever CLIENT REPLY says. EXEC has room for one reply of a command: the
+    others follow it."""
+    if session.diverted:
+        asyncio.get_running_loop().call_soon(session.push, message)
+        return
+    if session.diverted is None and session.replies_wanted != "on":
+        session.push(message)
+    session.reply(message)
 
 
 @COMMANDS.command("SUBSCRIBE", -2, _FLAGS)
@@ -38,7 +52,7 @@ def _subscribe(node: Node, session: Connection, command: Command) -> None:
         return
     for name in command[1:]:
         node.channels.add(session, kind, name)
-        session.reply(Push([done, name, _count(session, kind)]))
+        _confirm(session, Push([done, name, _count(session, kind)]))
 
 
 @COMMANDS.command("UNSUBSCRIBE", -1, _FLAGS)
@@ -50,9 +64,9 @@ def _unsubscribe(node: Node, session: Connection, command: Command) -> None:
     names = command[1:] or [name for k, name in session.subscriptions if k == kind]
     for name in names:
         node.channels.remove(session, kind, name)
-        session.reply(Push([done, name, _count(session, kind)]))
+        _confirm(session, Push([done, name, _count(session, kind)]))
     if not names:
-        session.reply(Push([done, None, _count(session, kind)]))
+        _confirm(session, Push([done, None, _count(session, kind)]))
 
 
 add_container(COMMANDS, "PUBSUB")

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from targets.engine.parsing import printable
+import asyncio
+from collections.abc import Callable, Iterable
+from functools import wraps
+from typing import Any
+
 from targets.engine.resp import Command, Error, Simple
 from targets.engine.table import Table
 from targets.memorydb_py.node.connection import Connection
@@ -11,13 +15,29 @@ from targets.memorydb_py.node.node import Node, Run
 Commands = Table[Run]
 
 
-def wrong_words(command: Command) -> Error:
-    """Return the error for arguments that a subcommand does not take."""
-    name, part = (printable(word) for word in command[:2])
-    return Error(
-        f"ERR unknown subcommand or wrong number of arguments for '{part}'. "
-        f"Try {name.upper()} HELP."
-    )
+def replying(reply_to: Callable[[Node, Connection, Command], Any]) -> Run:
+    """Make a command of a function that returns its reply, or raises an `Error`."""
+
+    @wraps(reply_to)
+    def run(node: Node, session: Connection, command: Command) -> None:
+        try:
+            reply = reply_to(node, session, command)
+        except Error as e:
+            reply = e
+        session.reply(reply)
+
+    return run
+
+
+def disconnect(session: Connection, victims: Iterable[Connection]) -> None:
+    """Close connections; that of the calling client after its reply, also that of an EXEC."""
+    for victim in victims:
+        if victim is not session:
+            victim.abort()
+        elif session.diverted is None:
+            session.close()
+        else:
+            asyncio.get_running_loop().call_soon(session.close)
 
 
 def add_container(table: Commands, name: str) -> None:

@@ -12,8 +12,15 @@ from targets.servers.transactions import NESTED_WATCH, NO_MULTI
 COMMANDS: Commands = Commands()
 
 
+def _nest(node: Node, session: Connection) -> None:
+    """In Valkey 8 MULTI or WATCH within a transaction aborts it."""
+    if session.queued is not None and node.settings.version.since(valkey=(8, 0)):
+        session.aborted = True
+
+
 @COMMANDS.command("MULTI", 1, "noscript loading stale fast allow_busy")
 def _multi(node: Node, session: Connection, command: Command) -> None:
+    _nest(node, session)
     session.reply(node.transactions.multi(session))
 
 
@@ -33,6 +40,7 @@ def _discard(node: Node, session: Connection, command: Command) -> None:
 @COMMANDS.command("WATCH", -2, "noscript loading stale fast allow_busy", ALL)
 def _watch(node: Node, session: Connection, command: Command) -> None:
     if session.queued is not None:
+        _nest(node, session)
         session.reply(NESTED_WATCH)
         return
     error = node.admission.redirect(session, command, COMMANDS[b"WATCH"])

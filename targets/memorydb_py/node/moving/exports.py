@@ -23,6 +23,7 @@ from targets.engine.parsing import printable
 from targets.engine.protocol import Engine, Movable
 from targets.engine.resp import Command
 from targets.memorydb_py import entries
+from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.cluster import HANDED_OVER_S, Cluster
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.lease import LONG_WORK
@@ -60,6 +61,7 @@ class Exporting(Protocol):
     cluster: Cluster
     routing: Routing
     news: News
+    caches: Caches
 
 
 class Exports:
@@ -145,6 +147,7 @@ class Exports:
         self._jobs.tell(job, "failover-paused")
         sometimes("a primary began to hand over slots")
         node.routing.frozen += slots
+        node.caches.check()
         del self.under_way[move]
         commit = entries.Commit(move)
         n = self._work.append(commit)

@@ -19,6 +19,7 @@ from targets.memorydb_py.node.moving.jobs import Jobs
 from targets.memorydb_py.node.moving.news import News
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.moving.work import Work
+from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range, from_text
 
@@ -34,6 +35,7 @@ class MovingNode(Exporting, Importing, Protocol):
     cluster: Cluster
     routing: Routing
     news: News
+    scripts: Scripts
 
     def time_ms(self) -> int: ...
 
@@ -75,7 +77,7 @@ class Mover:
         while True:
             await asyncio.sleep(LOOK_S)
             node.routing.give_up()
-            if not node.shard.serves():
+            if not node.shard.serves() or node.scripts.running is not None:
                 continue
             self._look()
             # What was told may be lost, or be of entries that were never committed.

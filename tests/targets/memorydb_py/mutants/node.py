@@ -9,6 +9,8 @@ LEASES = "node/test_leases.py"
 REPLICAS = "node/test_replicas.py"
 TRIMMING = "snapshots/test_trimming.py"
 SNAPSHOTS = "snapshots/test_snapshots.py"
+CACHES = "node/test_caches.py"
+SCRIPTS = "node/test_scripts.py"
 SLICES = "node/test_slices.py"
 
 MUTANTS = {
@@ -87,7 +89,7 @@ MUTANTS = {
     "declared-only": Mutant(
         "Execution.settle",
         "self._tracker.position(outcome.reads)",
-        "0 if session and session.last_command == b'EVAL' else self._tracker.position(outcome.reads)",
+        "0 if session and session.last_command == 'EVAL' else self._tracker.position(outcome.reads)",
         f"{WRITES}::test_scripts_wait",
     ),
     "woken-early": Mutant(
@@ -293,6 +295,42 @@ MUTANTS = {
         "session.close()",
         "pass",
         f"{LEASES}::test_a_command_waits_for_a_renewal",
+    ),
+    "invalidated-never": Mutant(
+        "Execution.settle",
+        "self._node.caches.wrote(session, outcome)",
+        "pass",
+        f"{CACHES}::test_after_any_reply",
+    ),
+    "caches-outlast-the-lease": Mutant(
+        "Node._authority",
+        "shard.serves()",
+        "True",
+        f"{CACHES}::test_caches_are_emptied_before_another_node",
+    ),
+    "caches-outlast-a-move": Mutant(
+        "Node._authority",
+        "(tuple(shard.slots.ranges), tuple(self.routing.frozen))",
+        "()",
+        f"{CACHES}::test_caches_are_emptied_before_another_shard",
+    ),
+    "functions-shown-early": Mutant(
+        "Execution.answer",
+        "max(position, self._tracker.functions)",
+        "position",
+        f"{SCRIPTS}::test_what_shows_a_library",
+    ),
+    "half-a-script": Mutant(
+        "Scripts._watch",
+        "node.shard.demote()",
+        "pass",
+        f"{SCRIPTS}::test_a_script_that_has_written",
+    ),
+    "pauses-in-a-move": Mutant(
+        "Running.__init__",
+        "not node.shard.moves.under_way",
+        "True",
+        f"{SCRIPTS}::test_a_move_of_slots",
     ),
     "impatient": Mutant(
         "Lease.is_in_doubt",

@@ -135,7 +135,7 @@ def test_help_lists_every_subcommand() -> None:
         talk = await shards.to_primary()
         entries: Any = await talk.ask("COMMAND")
         containers = {e[0].decode(): [part[0].decode() for part in e[9]] for e in entries if e[9]}
-        assert len(containers) == 11
+        assert len(containers) == 16
         for name, parts in containers.items():
             lines = [line.decode() for line in await talk.ask(f"{name} HELP")]
             assert lines[0].startswith(f"{name.upper()} <subcommand>")

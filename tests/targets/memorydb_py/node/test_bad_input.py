@@ -113,7 +113,7 @@ def test_invalid_commands_get_the_errors_of_redis() -> None:
         talk = await shards.to_primary()
         for command, error in wrong.items():
             assert str(await talk.ask(command)) == error, command
-        for name in ("HEXPIRE", "MSETEX", "FUNCTION", "MODULE", "ACL"):
+        for name in ("HEXPIRE", "MSETEX", "MIGRATE", "SAVE"):
             reply = str(await talk.ask((name, "a", "1")))
             assert reply.startswith(f"ERR unknown command '{name}'")
 

@@ -367,12 +367,12 @@ def test_slots_do_not_move_to_a_shard_of_an_older_engine_version() -> None:
     async def scenario(cluster: Cluster) -> None:
         cluster.kill(*cluster.nodes_of("s1"))
         for node in cluster.nodes_of("s1"):
-            cluster.start_node(node, **{"engine-version": "4"})
+            cluster.start_node(node, **{"engine-version": "5"})
         talk = await cluster.connect(await cluster.primary_of("s1"))
         other = await cluster.connect(await cluster.primary_of("s2"))
         node = (await other.ask("CLUSTER MYID")).decode()
         refused = await talk.ask(f"CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {node}")
-        assert "s2 has engine version 3, this shard 4" in str(refused)
+        assert "s2 has engine version 4, this shard 5" in str(refused)
         await cluster.move(9000, 9009, "s1")
         assert await cluster.agreed(9000, 9009) == "s1"
 

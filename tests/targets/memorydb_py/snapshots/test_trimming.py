@@ -461,14 +461,14 @@ def test_a_snapshot_of_a_later_release_is_left_for_an_older_one_or_ends_the_node
         name = (await shards.replicas())[0]
         for each in (newer, older):
             loader = Loader(objects.objects[each])
-            objects.objects[each] = assemble(loader.body, loader.auxiliary | {FORMAT: b"3"})
+            objects.objects[each] = assemble(loader.body, loader.auxiliary | {FORMAT: b"4"})
             shards.kill(name)
             said = len(shards.lines)
             shards.start_node(name)
             if each == newer:
                 assert set((await digests(shards)).values()) == before
             await asyncio.sleep(1)
-            lines = [line for line in shards.lines[said:] if "its format is 3" in line]
+            lines = [line for line in shards.lines[said:] if "its format is 4" in line]
             assert len(lines) == 1
             assert f"{newer} can't be used" in lines[0]
         assert shards.exits == [(name, 1)]

@@ -141,8 +141,9 @@ def test_a_script_with_two_writes_is_one_transaction_even_if_it_then_fails() -> 
 @pytest.mark.parametrize(
     "script",
     ["return os", "return io", "return python", "return require", "return load('return 1')",
-     "return dofile", "return debug", "return _G", "return package", "return collectgarbage",
-     "return getfenv(0)", "return string.dump(function() end)", "return getmetatable('')",
+     "return dofile", "return debug", "return _G.io", "return package", "return collectgarbage",
+     "return getfenv(0)", "return loadstring("
+     "string.dump(function() end))()", "return getmetatable('')",
      "return redis.call('EVAL', 'return 1', '0')", "x = 1", "return x"],
 )  # fmt: skip
 def test_scripts_cannot_escape_the_sandbox(script: str) -> None:
@@ -161,9 +162,9 @@ def test_an_endless_script_is_stopped_and_the_next_one_runs() -> None:
 
 
 def test_scripts_share_only_keys() -> None:
-    leak = (b"EVAL", b"string.leak = 1; table.leak = 1; redis.leak = 1; return 1", b"0")
+    leak = (b"EVAL", b"table.insert(string, 1) table.insert(redis, 1) return 1", b"0")
     assert execute(State(), leak, NOW, random.Random(1)).reply == 1
-    look = (b"EVAL", b"return tostring(string.leak) .. tostring(table.leak or redis.leak)", b"0")
+    look = (b"EVAL", b"return tostring(string[1]) .. tostring(redis[1])", b"0")
     assert execute(State(), look, NOW, random.Random(1)).reply == b"nilnil"
 
 

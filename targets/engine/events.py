@@ -1,0 +1,145 @@
+"""Keyspace notifications: which events a command causes, as
+https://redis.io/docs/latest/develop/use/keyspace-notifications/ lists them.
+
+They are derived from the name of a command and the keys that it has changed, by a call of its own
+that an engine uses only while somebody wants them. So no command has to know of them, and none is
+slower without them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from targets.engine.execution import Call
+from targets.engine.protocol import Context, Event
+from targets.engine.resp import Command
+from targets.engine.table import CommandSpec, find
+from targets.engine.values import Stream, Value
+
+# By the letter of their kind: each event, with the commands that cause it if not only its own.
+_CAUSES: Final = {
+    "$": "set:SETEX,PSETEX,SETNX,GETSET,MSET,MSETNX,BITOP append setrange incrbyfloat "
+    "pfadd:PFMERGE incrby:INCR,DECR,DECRBY setbit:BITFIELD",
+    "g": "expire:PEXPIRE,EXPIREAT,PEXPIREAT,GETEX persist restore copy_to:COPY",
+    "l": "lpush:LPUSHX rpush:RPUSHX lpop:BLPOP rpop:BRPOP linsert lset lrem ltrim sortstore:SORT",
+    "s": "sadd srem spop sinterstore sunionstore sdiffstore",
+    "h": "hset:HSETNX,HMSET hdel hincrby hincrbyfloat",
+    "z": "zadd:GEOADD zincr:ZINCRBY zrem zremrangebyscore zremrangebyrank zremrangebylex "
+    "zpopmin:BZPOPMIN zpopmax:BZPOPMAX zinterstore zunionstore zdiffstore zrangestore "
+    "georadiusstore:GEORADIUS,GEORADIUSBYMEMBER geosearchstore",
+    "t": "xadd xtrim xdel xsetid xgroup-create xgroup-setid xgroup-destroy xgroup-delconsumer",
+}
+_EVENTS: Final = {
+    name: (kind, event.encode())
+    for kind, text in _CAUSES.items()
+    for event, _, others in (each.partition(":") for each in text.split())
+    for name in (event.upper().replace("-", "|"), *others.split(","))
+}
+# These have no event of their own if their key is gone afterwards.
+_REPLACING: Final = ("set", "expire", "restore")
+_RENEWING: Final = ("COPY", "RENAME", "RENAMENX", "RESTORE")  # delete the key that they replace
+_EXPIRING: Final = ("SET", "SETEX", "PSETEX")
+
+
+def _named(name: str, command: Command, key: bytes) -> Iterator[tuple[str, bytes]]:
+    """Yield (kind, name) of the events of a key that a command has changed, without `del`."""
+    words = [word.upper() for word in command[1:] if len(word) < 8]
+    if name in ("LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH"):
+        ends = command[3:5] if name.endswith("MOVE") else (b"r", b"l")
+        if key == command[2]:
+            yield "l", ends[1][:1].lower() + b"push"
+        if key == command[1]:
+            yield "l", ends[0][:1].lower() + b"pop"
+    elif name.endswith("MPOP"):
+        end = next(w for w in reversed(words) if w in (b"LEFT", b"RIGHT", b"MIN", b"MAX")).lower()
+        yield ("l", end[:1] + b"pop") if "LM" in name else ("z", b"zpop" + end)
+    elif name == "SMOVE":
+        yield "s", b"srem" if key == command[1] else b"sadd"
+    elif name in ("RENAME", "RENAMENX"):
+        yield "g", b"rename_from" if key == command[1] else b"rename_to"
+    elif name == "ZADD" and b"INCR" in map(bytes.upper, command[2:-2]):
+        yield "z", b"zincr"
+    elif name == "GETEX" and command[-1].upper() == b"PERSIST":
+        yield "g", b"persist"
+    elif name in _EVENTS:
+        yield _EVENTS[name]
+
+
+def _consumers(value: Value | None) -> int:
+    if not isinstance(value, Stream):
+        return 0
+    return sum(len(group.consumers) for group in value.groups.values())
+
+
+class Notifying(Call):
+    """A call whose outcome has events."""
+
+    __slots__ = ("_before",)
+
+    def begin(self, context: Context) -> None:
+        super().begin(context)
+        # Of each key that the command has looked up: its length, and its consumers; None: absent.
+        self._before: dict[bytes, tuple[int, int] | None] = {}
+        self.events = []
+
+    def peek(self, key: bytes) -> Value | None:
+        stored = key in self.state.values
+        value = super().peek(key)
+        if stored and key not in self.state.values:
+            self.events.append(Event("x", b"expired", key))
+        if key not in self._before:
+            self._before[key] = None if value is None else (len(value), _consumers(value))
+        return value
+
+    def put(self, key: bytes, value: Value, *, keep_ttl: bool = True) -> None:
+        self._before.setdefault(key, (0, 0) if key in self.state.values else None)
+        super().put(key, value, keep_ttl=keep_ttl)
+
+    def run(self, command: Command) -> Any:
+        spec = find(self.table, command)
+        if spec is None or spec.nested:
+            reply = super().run(command)
+        else:
+            earlier, self.writes, self._before = self.writes, {}, {}
+            reply = super().run(command)
+            self.events += self._of(spec, command, self._before)
+            earlier.update(self.writes)
+            self.writes = earlier
+        return reply
+
+    def _of(
+        self, spec: CommandSpec[Any], command: Command, before: Mapping[bytes, Any]
+    ) -> Iterator[Event]:
+        name, values = spec.name, self.state.values
+        if not spec.write:
+            yield from (Event("m", b"keymiss", key) for key in before if before[key] is None)
+            return
+        changed = [k for k in self.writes if k in before and (k in values or before[k] is not None)]
+        if name.endswith(("LMOVE", "POPLPUSH")):
+            changed.sort(key=lambda key: key != command[2])
+        renews = name in _RENEWING and any(key in values for key in changed)
+        if renews:
+            changed.sort(key=lambda key: key in values)
+            yield Event("n", b"new", changed[-1])
+        for key in changed:
+            value, was = values.get(key), before[key]
+            if was is None and not renews:
+                yield Event("n", b"new", key)
+            if _consumers(value) > (was[1] if was else 0) and name[0] == "X":
+                yield Event("t", b"xgroup-createconsumer", key)
+            for kind, event in _named(name, command, key):
+                replaces = event.decode() in _REPLACING or event.endswith(b"store")
+                if value is not None or not replaces:
+                    yield Event(kind, event, key)
+            if value is None:
+                if not name.startswith("RENAME"):
+                    yield Event("g", b"del", key)
+            elif name == "XADD" and len(value) <= (was[0] if was else 0):
+                yield Event("t", b"xtrim", key)
+            elif name in _EXPIRING and key in self.state.expires and not _keeps_ttl(command):
+                yield Event("g", b"expire", key)
+
+
+def _keeps_ttl(command: Command) -> bool:
+    return command[0].upper() == b"SET" and b"KEEPTTL" in map(bytes.upper, command[3:])

@@ -1,0 +1,83 @@
+"""Lets clients log in, refuses what their users may not do, and keeps a log of both (ACL LOG)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from targets.engine.parsing import printable
+from targets.engine.resp import Command, Error
+from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.access.selector import Denial
+from targets.memorydb_py.node.access.users import Users
+from targets.memorydb_py.node.connection import Connection
+
+LOGGED_MAX = 128
+NAME_BYTES_MAX = 1024  # in the log, which those fill who have not logged in
+SAME_MS, SAME_AMONG = 60_000, 10  # within which equal entries are counted as one
+
+
+@dataclass
+class Refusal:
+    """`what`: its reason, context, object and user. `client`: as CLIENT LIST had it."""
+
+    what: tuple[bytes, ...]
+    time_ms: int
+    client: bytes
+    count: int = 1
+
+
+def explained(denial: Denial) -> str:
+    if denial.reason == "command":
+        return f"user has no permissions to run the '{printable(denial.name)}' command"
+    return f"user has no permissions to access one of the {denial.reason}s used as arguments"
+
+
+class Guard:
+    """`log`: the newest first."""
+
+    def __init__(
+        self, users: Users, time_ms: Callable[[], int], described: Callable[[Connection], bytes]
+    ) -> None:
+        self.users = users
+        self.log: deque[Refusal] = deque(maxlen=LOGGED_MAX)
+        self._time_ms = time_ms
+        self._described = described
+
+    def logs_in(self, session: Connection, name: bytes, password: bytes) -> bool:
+        user = self.users.get(name)
+        if user is None or not user.accepts(password):
+            self._note(session, b"auth", b"toplevel", b"AUTH", name)
+            return False
+        session.user, session.trusted = user, True
+        return True
+
+    def denial(
+        self, session: Connection, spec: CommandSpec[Any], command: Command, context: bytes
+    ) -> Denial | None:
+        """Return why a client may not send a command, or None. `context`: for the log."""
+        denial = session.user.denial(spec, command)
+        if denial is not None:
+            self._note(session, denial.reason.encode(), context, denial.name, session.user.name)
+        return denial
+
+    def refusal(
+        self, session: Connection, spec: CommandSpec[Any], command: Command
+    ) -> Error | None:
+        """Return NOPERM if a client may not send a command."""
+        context = b"toplevel" if session.queued is None else b"multi"
+        denial = self.denial(session, spec, command, context)
+        return None if denial is None else Error(f"NOPERM this {explained(denial)}")
+
+    def _note(self, session: Connection, *words: bytes) -> None:
+        what = tuple(word[:NAME_BYTES_MAX] for word in words)
+        entry = Refusal(what, self._time_ms(), self._described(session))
+        for earlier in islice(self.log, SAME_AMONG):
+            if earlier.what == what and entry.time_ms - earlier.time_ms < SAME_MS:
+                entry.count += earlier.count
+                self.log.remove(earlier)
+                break
+        self.log.appendleft(entry)

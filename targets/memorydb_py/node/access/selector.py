@@ -1,0 +1,164 @@
+"""A set of permissions: commands, keys and channels. A user may do what one of its sets allows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Literal, NamedTuple
+
+from targets.engine.keys import matches
+from targets.engine.permissions import CATEGORIES, categories_of, uses
+from targets.engine.resp import Command
+from targets.engine.table import CommandSpec
+
+Table = Mapping[bytes, CommandSpec[Any]]
+UNKNOWN = "Unknown command or category name in ACL"
+SYNTAX = "Syntax error"
+_AFTER_ALL = (
+    "Adding a pattern after the * pattern (or the 'all{0}' flag) is not valid and does not have "
+    "any effect. Try 'reset{0}' to start with an empty list of {1}"
+)
+_WORDS = {
+    b"allkeys": b"~*",
+    b"allchannels": b"&*",
+    b"allcommands": b"+@all",
+    b"nocommands": b"-@all",
+}
+
+
+class Denial(NamedTuple):
+    """Why a command is refused, and the name of what may not be used."""
+
+    reason: Literal["command", "key", "channel"]
+    name: bytes
+
+
+class Selector:
+    """`keys`: patterns, each with the letters of what it allows, R and W. `rules`: those about
+    commands, since the last one about all of them."""
+
+    def __init__(self, table: Table) -> None:
+        self.keys: dict[bytes, frozenset[str]] = {}
+        self.channels: dict[bytes, None] = {}
+        self.rules = [b"-@all"]
+        self._table = table
+        self._has_all_keys = False
+        self._commands: set[bytes] = set()  # also as `SELECT|0`, with a first argument
+
+    def copy(self) -> Selector:
+        made = Selector(self._table)
+        made.keys, made.channels, made.rules = {**self.keys}, {**self.channels}, [*self.rules]
+        made._commands, made._has_all_keys = {*self._commands}, self._has_all_keys
+        return made
+
+    @property
+    def allows_all(self) -> bool:
+        return self.rules == [b"+@all"] and self._has_all_keys and b"*" in self.channels
+
+    # --- rules
+
+    def apply(self, rule: bytes) -> None:
+        """Raises ValueError with the words of Redis."""
+        rule = _WORDS.get(rule.lower(), rule)
+        if rule.lower() == b"resetkeys":
+            self.keys, self._has_all_keys = {}, False
+        elif rule.lower() == b"resetchannels":
+            self.channels.clear()
+        elif rule[:1] in (b"~", b"%"):
+            self._add_keys(rule)
+        elif rule[:1] == b"&":
+            if rule == b"&*":
+                self.channels.clear()
+            elif b"*" in self.channels:
+                raise ValueError(_AFTER_ALL.format("channels", "channels"))
+            self.channels[_pattern(rule[1:])] = None
+        elif rule[:1] in (b"+", b"-"):
+            self._change_commands(rule.lower())
+        else:
+            raise ValueError(SYNTAX)
+
+    def _add_keys(self, rule: bytes) -> None:
+        letters, found, pattern = rule.partition(b"~")
+        allowed = frozenset(letters[1:].upper().decode("latin-1") if letters else "RW")
+        if not found or not allowed or not allowed <= {"R", "W"}:
+            raise ValueError(SYNTAX)
+        if rule == b"~*":
+            self.keys, self._has_all_keys = {}, True
+        elif self._has_all_keys:
+            raise ValueError(_AFTER_ALL.format("keys", "patterns"))
+        self.keys[pattern] = self.keys.get(_pattern(pattern), frozenset()) | allowed
+
+    def _change_commands(self, rule: bytes) -> None:
+        names = self._named(rule[1:].upper(), adding=rule[:1] == b"+")
+        if rule[:1] == b"+":
+            self._commands.update(names)
+        else:
+            self._commands = {c for c in self._commands if not self._is_among(c, names)}
+        self.rules = [rule] if rule[1:] == b"@all" else [*self.rules, rule]
+
+    def _is_among(self, command: bytes, names: set[bytes]) -> bool:
+        return (command if command in self._table else command.partition(b"|")[0]) in names
+
+    def _named(self, name: bytes, *, adding: bool) -> set[bytes]:
+        """Return the commands that the name of one, or of a category, stands for."""
+        table, category = self._table, name[1:].lower().decode("latin-1")
+        if name == b"@ALL":
+            return set(table)
+        if name[:1] == b"@" and category in CATEGORIES:
+            return {each for each, spec in table.items() if category in categories_of(spec)}
+        if name in table:
+            return {each for each in table if each == name or each.startswith(name + b"|")}
+        family, _, first = name.partition(b"|")
+        if adding and first and family in table and not table[family].container:
+            return {name}
+        raise ValueError(UNKNOWN)
+
+    def described(self) -> tuple[bytes, bytes, bytes]:
+        """Return the rules of commands, keys and channels."""
+        keys = (
+            b"~" + pattern
+            if len(letters) == 2 and (self._has_all_keys or pattern != b"*")
+            else b"%%%s~%s" % ("".join(sorted(letters)).encode(), pattern)
+            for pattern, letters in self.keys.items()
+        )
+        return b" ".join(self.rules), b" ".join(keys), b" ".join(b"&" + c for c in self.channels)
+
+    def line(self) -> bytes:
+        """Return all rules, as ACL LIST has them."""
+        commands, keys, channels = self.described()
+        if b"*" not in self.channels:
+            channels = (b"resetchannels " + channels).strip()
+        return b" ".join(filter(None, (keys, channels, commands)))
+
+    # --- commands
+
+    def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
+        """Return why a command of matching arity is not allowed, or None."""
+        name = spec.name.encode()
+        with_first = b"%s|%s" % (name, command[1].upper()) if len(command) > 1 else name
+        if "no_auth" not in spec.flags and self._commands.isdisjoint((name, with_first)):
+            return Denial("command", name.lower())
+        for key, flags in () if self._has_all_keys else uses(spec, command):
+            needed = {"R" if flag == "access" else "W" for flag in flags[1:]}
+            if not any(needed <= its and matches(key, p) for p, its in self.keys.items()):
+                return Denial("key", key)
+        for channel in _channels_of(spec.name, command):
+            if not self.allows_channel(channel, is_pattern=spec.name == "PSUBSCRIBE"):
+                return Denial("channel", channel)
+        return None
+
+    def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:
+        if b"*" in self.channels or is_pattern:
+            return b"*" in self.channels or name in self.channels
+        return any(matches(name, pattern) for pattern in self.channels)
+
+
+def _pattern(word: bytes) -> bytes:
+    if word.split() not in ([word], []) or b"\0" in word:
+        raise ValueError(SYNTAX)
+    return word
+
+
+def _channels_of(name: str, command: Command) -> Iterable[bytes]:
+    if name in ("PUBLISH", "SPUBLISH"):
+        return command[1:2]
+    return command[1:] if name in ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE") else ()

@@ -1,0 +1,172 @@
+"""The users of a node, and their passwords, of which only SHA-256 is kept."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+from codecs import BOM_UTF8
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from targets.engine.parsing import printable
+from targets.engine.resp import Command
+from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.access.selector import Denial, Selector, Table
+
+DEFAULT = b"default"
+_HASH = re.compile(rb"[0-9a-f]{64}")
+_REASONS = ("command", "key", "channel")  # of several, the last one is told
+
+
+def _hashed(password: bytes) -> bytes:
+    return hashlib.sha256(password).hexdigest().encode()
+
+
+class User:
+    """`selectors`: its own permissions, and those in parentheses. `allows_all`: nothing has to be
+    checked."""
+
+    def __init__(self, name: bytes, table: Table) -> None:
+        self.name = name
+        self.on = self.nopass = self.allows_all = False
+        self.passwords: dict[bytes, None] = {}
+        self.selectors = [Selector(table)]
+        self._table = table
+
+    def change(self, rules: Iterable[bytes]) -> None:
+        """Apply all rules, or none and raise ValueError that names the wrong one."""
+        trial = User(self.name, self._table)
+        trial.on, trial.nopass, trial.passwords = self.on, self.nopass, {**self.passwords}
+        trial.selectors = [each.copy() for each in self.selectors]
+        for rule in _joined(rules):
+            try:
+                trial._apply(rule)
+            except ValueError as e:
+                shown = printable(rule[:1] + b"..." if rule[:1] in (b">", b"<") else rule)
+                raise ValueError(f"Error in ACL SETUSER modifier '{shown}': {e}") from None
+        trial.allows_all = trial.selectors[0].allows_all
+        vars(self).update(vars(trial))
+
+    def _apply(self, rule: bytes) -> None:
+        word, sign = rule.lower(), rule[:1]
+        if word in (b"on", b"off"):
+            self.on = word == b"on"
+        elif word in (b"nopass", b"resetpass"):
+            self.nopass, self.passwords = word == b"nopass", {}
+        elif word == b"reset":
+            vars(self).update(vars(User(self.name, self._table)))
+        elif word == b"clearselectors":
+            del self.selectors[1:]
+        elif sign in (b">", b"<", b"#", b"!"):
+            self._change_passwords(sign, rule[1:])
+        elif sign == b"(":
+            self.selectors.append(Selector(self._table))
+            for each in rule[1:-1].split():
+                self.selectors[-1].apply(each)
+        elif word not in (b"", b"sanitize-payload", b"skip-sanitize-payload"):  # always sanitized
+            self.selectors[0].apply(rule)
+
+    def _change_passwords(self, sign: bytes, text: bytes) -> None:
+        hashed = _hashed(text) if sign in b"><" else text
+        if not _HASH.fullmatch(hashed):
+            raise ValueError(
+                "The password hash must be exactly 64 characters and contain only lowercase "
+                "hexadecimal characters"
+            )
+        if sign in b">#":
+            self.passwords[hashed], self.nopass = None, False
+        elif hashed in self.passwords:
+            del self.passwords[hashed]
+        else:
+            raise ValueError("The password you are trying to remove from the user does not exist")
+
+    def accepts(self, password: bytes) -> bool:
+        given = _hashed(password)
+        return self.on and (
+            self.nopass or any(hmac.compare_digest(given, p) for p in self.passwords)
+        )
+
+    def denial(self, spec: CommandSpec[Any], command: Command) -> Denial | None:
+        """Return why a command of matching arity is not allowed, or None."""
+        found = []
+        for selector in () if self.allows_all else self.selectors:
+            denial = selector.denial(spec, command)
+            if denial is None:
+                return None
+            found.append(denial)
+        return max(found, key=lambda each: _REASONS.index(each.reason), default=None)
+
+    @property
+    def flags(self) -> list[bytes]:
+        return [b"on" if self.on else b"off", *([b"nopass"] if self.nopass else [])]
+
+    def line(self) -> bytes:
+        """Return the user as ACL LIST and a file have it."""
+        own, *others = (each.line() for each in self.selectors)
+        hashes = (b"#" + each for each in self.passwords)
+        return b" ".join(
+            [b"user", self.name, *self.flags, *hashes, own, *map(b"(%s)".__mod__, others)]
+        )
+
+
+def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield rules; those between parentheses as one."""
+    begun: list[bytes] = []
+    for rule in rules:
+        if begun or rule[:1] == b"(":
+            begun.append(rule)
+            if rule[-1:] == b")":
+                yield b" ".join(begun)
+                begun = []
+        else:
+            yield rule
+    if begun:
+        raise ValueError(
+            f"Unmatched parenthesis in acl selector starting at '{printable(begun[0])}'."
+        )
+
+
+class Users(dict[bytes, User]):
+    """By name. `default`: whom a connection is before it says otherwise."""
+
+    def __init__(self, table: Table, password: str = "", file: bytes = b"") -> None:
+        """`password`: of the default user. `file`: lines as ACL LIST has them. Raises ValueError
+        that names the wrong line."""
+        super().__init__()
+        self._table = table
+        self.default = self.change(DEFAULT, (b"on", b"nopass", b"~*", b"&*", b"+@all"))
+        for number, words in enumerate(
+            map(bytes.split, file.removeprefix(BOM_UTF8).splitlines()), 1
+        ):
+            try:
+                self._read(words)
+            except ValueError as e:
+                raise ValueError(f"line {number}: {e}") from None
+        if password:
+            self.require(password)
+
+    def _read(self, words: Sequence[bytes]) -> None:
+        if words and not words[0].startswith(b"#"):
+            if words[0] != b"user" or len(words) < 2:
+                raise ValueError("give `user NAME RULE ...`, as ACL LIST does")
+            self.change(words[1], (b"reset", *words[2:]))
+
+    def change(self, name: bytes, rules: Iterable[bytes]) -> User:
+        """Make or change a user, or raise ValueError and change nothing."""
+        if name.split() != [name] or b"\0" in name:
+            raise ValueError("Usernames can't contain spaces or null characters")
+        user = self.get(name) or User(name, self._table)
+        user.change(rules)
+        self[name] = user
+        return user
+
+    def require(self, password: str) -> None:
+        """Give the default user this password alone; none if it is empty."""
+        text = password.encode(errors="surrogateescape")
+        self.default.change((b"resetpass", b">" + text if text else b"nopass"))
+
+    @property
+    def are_open(self) -> bool:
+        """Whether a client needs no password."""
+        return self.default.on and self.default.nopass

@@ -1,0 +1,142 @@
+"""What a node notes of each command: its time (INFO commandstats, SLOWLOG, LATENCY), and MONITOR.
+
+The time is that of the execution, as in Redis: not that for which a reply waits for the log. A
+monitor sees a command when it is executed, too, so also one that a failover loses.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from harness.host import Host
+from targets.engine.resp import Command, Error, Simple
+from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.settings import Settings
+from targets.servers.statistics import Statistics
+
+WORDS_MAX, WORD_BYTES_MAX = 32, 128  # of a slow command
+SPIKES_MAX = 160
+NEVER_NS = 1 << 62
+REDACTED = b"(redacted)"
+_ESCAPES = {
+    **{code: f"\\x{code:02x}" for code in (*range(32), *range(127, 256))},
+    **{ord(c): "\\" + name for c, name in zip('\\"\n\r\t\a\b', '\\"nrtab', strict=True)},
+}
+
+
+class Slow(NamedTuple):
+    """An entry of SLOWLOG GET."""
+
+    number: int
+    time_s: int
+    microseconds: int
+    words: list[bytes]
+    address: bytes
+    name: bytes
+
+
+class Spikes:
+    """The longest time of an event in each second that had a long one: (time in s, ms)."""
+
+    def __init__(self) -> None:
+        self.samples: deque[tuple[int, int]] = deque(maxlen=SPIKES_MAX)
+        self.most_ms = 0
+
+    def add(self, time_s: int, ms: int) -> None:
+        if self.samples and self.samples[-1][0] == time_s:
+            ms = max(ms, self.samples.pop()[1])
+        self.samples.append((time_s, ms))
+        self.most_ms = max(self.most_ms, ms)
+
+
+class Activity:
+    """`slow`: the newest first. `spikes`: by the name of the event. `long_ns`: from when on a
+    command is in one of them."""
+
+    def __init__(self, host: Host, statistics: Statistics) -> None:
+        self.slow: deque[Slow] = deque()
+        self.spikes: dict[bytes, Spikes] = {}
+        self.monitors: dict[int, Connection] = {}
+        self.long_ns = self._slow_ns = self._spike_ns = NEVER_NS
+        self._host = host
+        self._spent_ns = host.spent_ns
+        self._by_name = statistics.by_name
+        self._slow_so_far = 0
+
+    def follow(self, settings: Settings) -> None:
+        slow_us, spike_ms = settings.slowlog_log_slower_than, settings.latency_monitor_threshold
+        self._slow_ns = NEVER_NS if slow_us < 0 else slow_us * 1000
+        self._spike_ns = spike_ms * 1_000_000 or NEVER_NS
+        self.long_ns = min(self._slow_ns, self._spike_ns)
+        most = settings.slowlog_max_len
+        self.slow = deque(list(self.slow)[:most], maxlen=most)
+
+    def ran(
+        self, session: Connection, spec: CommandSpec[Any], command: Command, began: int, reply: Any
+    ) -> None:
+        """Note a command that has ended. `began`: by `Host.spent_ns`."""
+        ns = self._spent_ns() - began
+        calls = self._by_name[spec.name]
+        calls.ns += ns
+        calls.by_bits[ns.bit_length()] += 1
+        if isinstance(reply, Error):
+            calls.failed += 1
+        if ns >= self.long_ns and "skip_slowlog" not in spec.flags:
+            self._took_long(session, spec, command, ns)
+
+    def took(self, event: bytes, ns: int) -> None:
+        """Note the time of something for LATENCY, if it is long."""
+        if ns >= self._spike_ns:
+            time_s = self._host.wall_ns() // 10**9
+            self.spikes.setdefault(event, Spikes()).add(time_s, ns // 1_000_000)
+
+    def _took_long(
+        self, session: Connection, spec: CommandSpec[Any], command: Command, ns: int
+    ) -> None:
+        time_s = self._host.wall_ns() // 10**9
+        self.took(b"fast-command" if "fast" in spec.flags else b"command", ns)
+        if ns >= self._slow_ns:
+            words = _shortened(_redacted(spec.name, command))
+            address = session.address().encode()
+            self.slow.appendleft(
+                Slow(self._slow_so_far, time_s, ns // 1000, words, address, session.name)
+            )
+            self._slow_so_far += 1
+
+    def show(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
+        """Send a command to the monitors. `origin`: an address, or `lua`."""
+        if "admin" in spec.flags:
+            return
+        words = (w.decode("latin-1").translate(_ESCAPES) for w in _redacted(spec.name, command))
+        seconds, ns = divmod(self._host.wall_ns(), 10**9)
+        line = f"{seconds}.{ns // 1000:06d} [0 {origin}] " + " ".join(f'"{w}"' for w in words)
+        for monitor in list(self.monitors.values()):
+            monitor.push(Simple(line.encode()))
+
+
+def _redacted(name: str, command: Command) -> Sequence[bytes]:
+    """Return the words of a command without passwords."""
+    if name in ("AUTH", "ACL|SETUSER"):
+        shown = name.count("|") + 1
+        return [*command[:shown], *[REDACTED] * (len(command) - shown)]
+    if name not in ("HELLO", "CONFIG|SET"):
+        return command
+    before, count = (b"AUTH", 2) if name == "HELLO" else (b"REQUIREPASS", 1)
+    secret = {i + n + 1 for i, w in enumerate(command) if w.upper() == before for n in range(count)}
+    return [REDACTED if i in secret else word for i, word in enumerate(command)]
+
+
+def _shortened(command: Sequence[bytes]) -> list[bytes]:
+    kept = command if len(command) <= WORDS_MAX else command[: WORDS_MAX - 1]
+    words = [
+        word[:WORD_BYTES_MAX] + b"... (%d more bytes)" % (len(word) - WORD_BYTES_MAX)
+        if len(word) > WORD_BYTES_MAX
+        else word
+        for word in kept
+    ]
+    if len(kept) < len(command):
+        words.append(b"... (%d more arguments)" % (len(command) - len(kept)))
+    return words

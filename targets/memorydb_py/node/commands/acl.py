@@ -1,0 +1,161 @@
+"""ACL: the users of a node, see `access`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from targets.engine.parsing import integer, printable
+from targets.engine.permissions import CATEGORIES, categories_of
+from targets.engine.resp import OK, Command, Double, Error, Map, Members
+from targets.engine.table import find, wrong_number, wrong_words
+from targets.memorydb_py.node.access.selector import Selector
+from targets.memorydb_py.node.access.users import DEFAULT, User
+from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.node import Node
+
+COMMANDS: Commands = Commands()
+
+_FLAGS = "noscript loading stale"
+_ADMIN = f"admin {_FLAGS}"
+_OF_A_REFUSAL = (b"reason", b"context", b"object", b"username")
+
+add_container(COMMANDS, "ACL")
+
+
+@COMMANDS.command("ACL|WHOAMI", 2, _FLAGS)
+def _whoami(node: Node, session: Connection, command: Command) -> None:
+    """Return the user of this connection."""
+    session.reply(session.user.name)
+
+
+@COMMANDS.command("ACL|USERS", 2, _ADMIN)
+def _users(node: Node, session: Connection, command: Command) -> None:
+    """Return the names of all users."""
+    session.reply(sorted(node.guard.users))
+
+
+@COMMANDS.command("ACL|LIST", 2, _ADMIN)
+def _list(node: Node, session: Connection, command: Command) -> None:
+    """Return all users, as lines of a file."""
+    session.reply([user.line() for _, user in sorted(node.guard.users.items())])
+
+
+@COMMANDS.command("ACL|GETUSER", 3, _ADMIN)
+@replying
+def _getuser(node: Node, session: Connection, command: Command) -> Map | None:
+    """<name>: return the flags, passwords and rules of a user."""
+    user = node.guard.users.get(command[2])
+    if user is None:
+        return None
+    own, *others = map(_rules, user.selectors)
+    head = (b"flags", Members(user.flags)), (b"passwords", list(user.passwords))
+    return Map([*head, *own, (b"selectors", others)])
+
+
+def _rules(selector: Selector) -> Map:
+    return Map(zip((b"commands", b"keys", b"channels"), selector.described(), strict=True))
+
+
+@COMMANDS.command("ACL|SETUSER", -3, _ADMIN)
+def _setuser(node: Node, session: Connection, command: Command) -> None:
+    """<name> [<rule> ...]: make or change a user, on this node and until it ends."""
+    try:
+        user = node.guard.users.change(command[2], command[3:])
+    except ValueError as e:
+        session.reply(Error(f"ERR {e}"))
+        return
+    session.reply(OK)
+    its = [each for each in node.sessions.values() if each.user is user]
+    for each in its:
+        each.check_rest()
+    disconnect(session, [each for each in its if not _may_listen(each, user)])
+
+
+def _may_listen(session: Connection, user: User) -> bool:
+    return all(
+        any(each.allows_channel(name, is_pattern=kind == b"p") for each in user.selectors)
+        for kind, name in session.subscriptions
+    )
+
+
+@COMMANDS.command("ACL|DELUSER", -3, _ADMIN)
+def _deluser(node: Node, session: Connection, command: Command) -> None:
+    """<name> ...: delete users, and close their connections."""
+    users = node.guard.users
+    if DEFAULT in command[2:]:
+        session.reply(Error("ERR The 'default' user cannot be removed"))
+        return
+    deleted = [users.pop(name) for name in command[2:] if name in users]
+    session.reply(len(deleted))
+    disconnect(session, [each for each in node.sessions.values() if each.user in deleted])
+
+
+@COMMANDS.command("ACL|CAT", -2, _FLAGS)
+@replying
+def _cat(node: Node, session: Connection, command: Command) -> list[bytes]:
+    """[<category>]: return the categories, or the commands of one."""
+    if len(command) > 3:
+        raise wrong_words(command)
+    if len(command) == 2:
+        return [each.encode() for each in CATEGORIES]
+    wanted = command[2].lower().decode("latin-1")
+    if wanted not in CATEGORIES:
+        raise Error(f"ERR Unknown category '{printable(command[2])}'")
+    return [name.lower() for name, spec in node.table.items() if wanted in categories_of(spec)]
+
+
+@COMMANDS.command("ACL|GENPASS", -2, _FLAGS)
+@replying
+def _genpass(node: Node, session: Connection, command: Command) -> bytes:
+    """[<bits>]: return a random password, of 256 bits by default."""
+    if len(command) > 3:
+        raise wrong_words(command)
+    bits = integer(command[2]) if len(command) == 3 else 256
+    if not 0 < bits <= 4096:
+        raise Error(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a "
+            "positive number up to 4096"
+        )
+    digits = (bits + 3) // 4
+    return b"%0*x" % (digits, node.host.rng.getrandbits(4 * digits))
+
+
+@COMMANDS.command("ACL|DRYRUN", -4, _ADMIN)
+@replying
+def _dryrun(node: Node, session: Connection, command: Command) -> bytes:
+    """<name> <command> [<arg> ...]: return whether a user may send a command."""
+    user, spec = node.guard.users.get(command[2]), find(node.table, command[3:])
+    if user is None:
+        raise Error(f"ERR User '{printable(command[2])}' not found")
+    if spec is None:
+        raise Error(f"ERR Command '{printable(command[3])}' not found")
+    if not spec.fits(command[3:]):
+        raise wrong_number(spec.name)
+    denial = user.denial(spec, command[3:])
+    if denial is None:
+        return OK
+    verb = b"run" if denial.reason == "command" else b"access"
+    what = verb, denial.name, denial.reason.encode()
+    return b"This user has no permissions to %s the '%s' %s" % what
+
+
+@COMMANDS.command("ACL|LOG", -2, _ADMIN)
+@replying
+def _log(node: Node, session: Connection, command: Command) -> Any:
+    """[<count>|RESET]: return what was refused, the newest first."""
+    log = node.guard.log
+    if len(command) > 3:
+        raise wrong_words(command)
+    if len(command) == 3 and command[2].upper() == b"RESET":
+        log.clear()
+        return OK
+    count = max(0, integer(command[2])) if len(command) == 3 else 10
+    return [
+        Map([
+            (b"count", each.count), *zip(_OF_A_REFUSAL, each.what, strict=True),
+            (b"age-seconds", Double((node.time_ms() - each.time_ms) / 1000)),
+            (b"client-info", each.client),
+        ])
+        for each in list(log)[:count]
+    ]  # fmt: skip

@@ -1,0 +1,117 @@
+"""SLOWLOG, LATENCY and MONITOR: what `activity` has noted."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from targets.engine.parsing import integer, printable
+from targets.engine.resp import OK, Command, Error, Map
+from targets.engine.table import wrong_words
+from targets.memorydb_py.node.commands.table import Commands, add_container, replying
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.node import Node
+
+COMMANDS: Commands = Commands()
+
+_SLOWLOG = "admin loading stale"
+_ADMIN = "admin noscript loading stale"
+_WRONG_COUNT = "ERR count should be greater than or equal to -1"
+BAR = 40  # characters of the longest
+
+add_container(COMMANDS, "SLOWLOG")
+add_container(COMMANDS, "LATENCY")
+
+
+@COMMANDS.command("MONITOR", 1, _ADMIN)
+@replying
+def _monitor(node: Node, session: Connection, command: Command) -> bytes:
+    if session.diverted is not None:
+        raise Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
+    node.activity.monitors[session.number] = session
+    return OK
+
+
+@COMMANDS.command("SLOWLOG|GET", -2, _SLOWLOG)
+@replying
+def _slowlog(node: Node, session: Connection, command: Command) -> list[Any]:
+    """[<count>]: return the last slow commands, 10 by default, all for -1."""
+    if len(command) > 3:
+        raise wrong_words(command)
+    count = integer(command[2], _WRONG_COUNT) if len(command) == 3 else 10
+    if count < -1:
+        raise Error(_WRONG_COUNT)
+    return [list(each) for each in node.activity.slow][: None if count < 0 else count]
+
+
+@COMMANDS.command("SLOWLOG|LEN", 2, _SLOWLOG)
+def _slowlog_len(node: Node, session: Connection, command: Command) -> None:
+    """Return how many slow commands are kept."""
+    session.reply(len(node.activity.slow))
+
+
+@COMMANDS.command("SLOWLOG|RESET", 2, _SLOWLOG)
+def _slowlog_reset(node: Node, session: Connection, command: Command) -> None:
+    """Forget the slow commands."""
+    node.activity.slow.clear()
+    session.reply(OK)
+
+
+@COMMANDS.command("LATENCY|LATEST", 2, _ADMIN)
+def _latest(node: Node, session: Connection, command: Command) -> None:
+    """Return the last sample of each event, and its longest."""
+    spikes = node.activity.spikes
+    session.reply([[name, *its.samples[-1], its.most_ms] for name, its in spikes.items()])
+
+
+@COMMANDS.command("LATENCY|HISTORY", 3, _ADMIN)
+def _history(node: Node, session: Connection, command: Command) -> None:
+    """<event>: return the samples of an event."""
+    spikes = node.activity.spikes.get(command[2])
+    session.reply([] if spikes is None else [list(each) for each in spikes.samples])
+
+
+@COMMANDS.command("LATENCY|RESET", -2, _ADMIN)
+def _reset(node: Node, session: Connection, command: Command) -> None:
+    """[<event> ...]: forget the samples of some events, or of all."""
+    spikes = node.activity.spikes
+    session.reply(sum(spikes.pop(name, None) is not None for name in command[2:] or list(spikes)))
+
+
+@COMMANDS.command("LATENCY|GRAPH", 3, _ADMIN)
+@replying
+def _graph(node: Node, session: Connection, command: Command) -> bytes:
+    """<event>: return the samples of an event as bars."""
+    spikes, name = node.activity.spikes.get(command[2]), printable(command[2])
+    if spikes is None:
+        raise Error(f"ERR No samples available for event '{name}'")
+    times, now_s = [ms for _, ms in spikes.samples], node.time_ms() // 1000
+    high = max(times)
+    lines = [f"{name} - high {high} ms, low {min(times)} ms (all time high {spikes.most_ms} ms)"]
+    lines += [f"{now_s - s:>6} s ago {'#' * (BAR * ms // high)} {ms}" for s, ms in spikes.samples]
+    return "".join(f"{line}\n" for line in lines).encode()
+
+
+@COMMANDS.command("LATENCY|DOCTOR", 2, _ADMIN)
+def _doctor(node: Node, session: Connection, command: Command) -> None:
+    """Return the samples in words."""
+    lines = [
+        f"{name.decode()}: {len(its.samples)} latency spikes, the longest of {its.most_ms} ms. "
+        "SLOWLOG GET names slow commands.\n"
+        for name, its in node.activity.spikes.items()
+    ]
+    off = not node.settings.latency_monitor_threshold
+    none = "Latency is not monitored: set latency-monitor-threshold.\n" if off else "No spikes.\n"
+    session.reply(("".join(lines) or none).encode())
+
+
+@COMMANDS.command("LATENCY|HISTOGRAM", -2, _ADMIN)
+def _histogram(node: Node, session: Connection, command: Command) -> None:
+    """[<command> ...]: return how many calls took at most 1, 2, 4, ... microseconds."""
+    wanted = {word.upper().decode("latin-1") for word in command[2:]}
+    found = Map()
+    for name, calls in node.statistics.by_name.items():
+        below = {max(1, ns >> 10): count for ns, count in calls.below()}
+        if below and (not wanted or wanted & {name, name.partition("|")[0]}):
+            counts = [(b"calls", sum(calls.by_bits)), (b"histogram_usec", Map(below.items()))]
+            found.append((name.lower().encode(), Map(counts)))
+    session.reply(found)

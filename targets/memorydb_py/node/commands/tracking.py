@@ -1,0 +1,137 @@
+"""CLIENT TRACKING and its relatives: the options of a client's cache. `caches` tells the client."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import combinations, product
+
+from targets.engine.parsing import integer, printable
+from targets.engine.resp import OK, BadSyntax, Command, Error, Map, Members
+from targets.memorydb_py.node.commands.table import Commands, replying
+from targets.memorydb_py.node.connection import Connection, Tracking
+from targets.memorydb_py.node.node import Node
+
+COMMANDS: Commands = Commands()
+
+_FLAGS = "noscript loading stale"
+PREFIXES_MAX = 1000  # of a client: each write is compared with all
+
+
+@COMMANDS.command("CLIENT|TRACKING", -3, _FLAGS)
+@replying
+def _tracking(node: Node, session: Connection, command: Command) -> bytes:
+    """(ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <text>] [OPTIN|OPTOUT] [NOLOOP]: tell of writes."""
+    redirect, prefixes, flags = _options(node, list(command[3:]))
+    if command[2].upper() == b"OFF":
+        node.caches.end(session)
+        return OK
+    if command[2].upper() != b"ON":
+        raise BadSyntax
+    before = session.tracking
+    modes: list[str] = [mode for mode in ("optin", "optout") if mode in flags]
+    _check(before, prefixes, "bcast" in flags, modes)
+    known = () if before is None else before.prefixes
+    prefixes = [*known, *(prefixes or ([b""] if "bcast" in flags else ()))]
+    wanted = replace(
+        before or Tracking(), redirect=redirect, prefixes=tuple(dict.fromkeys(prefixes)),
+        mode="".join(modes), noloop="noloop" in flags, broken=False,
+    )  # fmt: skip
+    node.caches.begin(session, wanted)
+    return OK
+
+
+def _options(node: Node, words: list[bytes]) -> tuple[int, list[bytes], set[str]]:
+    redirect, prefixes, flags = 0, [], set()
+    while words:
+        word = words.pop(0).lower()
+        if word == b"redirect" and words:
+            if redirect:
+                raise Error("ERR A client can only redirect to a single other client")
+            redirect = integer(words.pop(0))
+            if redirect not in node.sessions:
+                raise Error("ERR The client ID you want redirect to does not exist")
+        elif word == b"prefix" and words:
+            prefixes.append(words.pop(0))
+        elif word in (b"bcast", b"optin", b"optout", b"noloop"):
+            flags.add(word.decode())
+        else:
+            raise BadSyntax
+    return redirect, prefixes, flags
+
+
+def _check(before: Tracking | None, prefixes: list[bytes], bcast: bool, modes: list[str]) -> None:
+    """Raise `Error` for options that do not go together, or with those so far."""
+    switch = (
+        "ERR You can't switch {} before disabling tracking for this client, and then re-enabling "
+        "it with a different mode."
+    )
+    known = () if before is None else before.prefixes
+    if prefixes and not bcast:
+        raise Error("ERR PREFIX option requires BCAST mode to be enabled")
+    if before is not None and bool(known) != bcast:
+        raise Error(switch.format("BCAST mode on/off"))
+    if bcast and modes:
+        raise Error("ERR OPTIN and OPTOUT are not compatible with BCAST")
+    if len(modes) > 1:
+        raise Error("ERR You can't use both OPTIN and OPTOUT")
+    if before is not None and before.mode and modes and modes != [before.mode]:
+        raise Error(switch.format("OPTIN/OPTOUT mode"))
+    if len(known) + len(prefixes) > PREFIXES_MAX:
+        raise Error(f"ERR a client has at most {PREFIXES_MAX} prefixes")
+    for what, pairs in (
+        ("an existing", product(prefixes, known)),
+        ("another provided", combinations(prefixes, 2)),
+    ):
+        for one, other in pairs:
+            if one.startswith(other) or other.startswith(one):
+                raise Error(
+                    f"ERR Prefix '{printable(one)}' overlaps with {what} prefix "
+                    f"'{printable(other)}'. Prefixes for a single client must not overlap."
+                )
+
+
+@COMMANDS.command("CLIENT|CACHING", 3, _FLAGS)
+@replying
+def _caching(node: Node, session: Connection, command: Command) -> bytes:
+    """(YES|NO): track the keys of the next command, or do not."""
+    tracking, word = session.tracking, command[2].upper()
+    if tracking is None:
+        raise Error(
+            "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN "
+            "or OPTOUT mode enabled"
+        )
+    mode = {b"YES": "optin", b"NO": "optout"}.get(word)
+    if mode is None:
+        raise BadSyntax
+    if tracking.mode != mode:
+        raise Error(
+            f"ERR CLIENT CACHING {word.decode()} is only valid when tracking is enabled in "
+            f"{mode.upper()} mode."
+        )
+    tracking.turned = True
+    tracking.turns_next = session.diverted is None  # within EXEC it holds until that ends
+    return OK
+
+
+@COMMANDS.command("CLIENT|GETREDIR", 2, _FLAGS)
+def _getredir(node: Node, session: Connection, command: Command) -> None:
+    """Return the client that is told of changes; 0 for this one, -1 for none."""
+    session.reply(-1 if session.tracking is None else session.tracking.redirect)
+
+
+@COMMANDS.command("CLIENT|TRACKINGINFO", 2, _FLAGS)
+def _trackinginfo(node: Node, session: Connection, command: Command) -> None:
+    """Return the options of tracking."""
+    its = session.tracking or Tracking(redirect=-1)
+    flags = (
+        "off" if session.tracking is None else "on",
+        "bcast" * bool(its.prefixes),
+        its.mode,
+        {"optin": "caching-yes", "optout": "caching-no"}.get(its.mode, "") * its.turned,
+        "noloop" * its.noloop,
+        "broken_redirect" * its.broken,
+    )
+    named = Members(flag.encode() for flag in flags if flag)
+    session.reply(
+        Map([(b"flags", named), (b"redirect", its.redirect), (b"prefixes", sorted(its.prefixes))])
+    )

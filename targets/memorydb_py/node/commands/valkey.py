@@ -1,0 +1,47 @@
+"""The commands of a node that Valkey 8 has, and Redis 7.0 has not."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from targets.engine.parsing import integer
+from targets.engine.resp import OK, BadSyntax, Command, Error
+from targets.memorydb_py.node.commands import replication
+from targets.memorydb_py.node.commands.cluster import node_id
+from targets.memorydb_py.node.commands.table import Commands
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.node import Node
+
+COMMANDS: Commands = Commands()
+
+COMMANDS[b"WAIT"] = replace(replication.COMMANDS[b"WAIT"], flags=(), noscript=False)
+
+
+@COMMANDS.command("WAITAOF", 4)
+def _waitaof(node: Node, session: Connection, command: Command) -> None:
+    """WAIT: what a node or a replica shows is on the disks of the log."""
+    try:
+        if integer(command[1]) not in (0, 1):
+            raise Error("ERR value is out of range, value must between 0 and 1")
+    except Error as e:
+        session.reply(e)
+    else:
+        replication.wait_for_replicas(node, session, command, lambda replicas: [1, replicas])
+
+
+@COMMANDS.command("CLIENT|NO-TOUCH", 3, "noscript loading stale")
+def _no_touch(node: Node, session: Connection, command: Command) -> None:
+    """(ON|OFF): do nothing, as no key has a time of access."""
+    session.reply(OK if command[2].upper() in (b"ON", b"OFF") else BadSyntax())
+
+
+@COMMANDS.command("CLIENT|CAPA", -3, "noscript loading stale")
+def _capa(node: Node, session: Connection, command: Command) -> None:
+    """<capability> ...: do nothing, as a node redirects every client."""
+    session.reply(OK)
+
+
+@COMMANDS.command("CLUSTER|MYSHARDID", 2, "stale")
+def _myshardid(node: Node, session: Connection, command: Command) -> None:
+    """Return the id of this node's shard."""
+    session.reply(node_id(f"shards/{node.context.shard}"))

@@ -1,0 +1,245 @@
+"""Scripts and functions on a node: what they may call, and what happens while one takes long.
+
+Redis answers BUSY by running its event loop within a hook of Lua. That of asyncio can't be entered
+twice, and Lua 5.1 can't yield from a hook. So a script runs in a greenlet, from which the hook
+switches back: to the node it is then an engine that answers later. Meanwhile the lease is renewed,
+and other commands wait for the engine, or get BUSY. (A thread would do, but not in a simulation.)
+
+A script that has written can't be killed, as half of it would stay. When it has taken
+`script-limit-ms` the primary gives up instead, and rebuilds its data from the log, which has
+nothing of the script.
+
+While slots move a script does not pause, and has the limits of the engine: a move copies keys
+between two commands, and would copy what is half done.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from copy import copy
+from typing import Any, Protocol
+
+from greenlet import getcurrent, greenlet
+
+from harness.host import Host
+from harness.points import sometimes
+from targets.engine.functions import statistics
+from targets.engine.protocol import Context, Engine, Outcome, Scripted
+from targets.engine.resp import OK, Command, Error, Map
+from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
+from targets.memorydb_py.node.access.guard import Guard
+from targets.memorydb_py.node.activity import Activity
+from targets.memorydb_py.node.caches import Caches
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.settings import Settings
+from targets.memorydb_py.node.shard import Shard
+from targets.memorydb_py.slots.hashing import slot_of
+from targets.servers.statistics import Statistics
+
+COMMANDS_A_PAUSE = 200  # that take as long as a script does between two pauses
+KILLED = Error("ERR Script killed by user with SCRIPT KILL...")
+TOO_LONG = Error("ERR script ran for too long")
+UNKILLABLE = Error(
+    "UNKILLABLE Sorry the script already executed write commands against the dataset. You can "
+    "either wait the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE "
+    "command."
+)
+OTHER_SLOT = Error("ERR Script attempted to access keys that do not hash to the same slot")
+_DENIED = {
+    "command": "can't run this command or subcommand",
+    "key": "can't access at least one of the keys mentioned in the command arguments",
+    "channel": "can't publish to the channel mentioned in the command",
+}
+
+
+class Scripting(Protocol):
+    """A node, as `Scripts` uses it; see there."""
+
+    host: Host
+    engine: Engine
+    settings: Settings
+    shard: Shard
+    table: Mapping[bytes, CommandSpec[Any]]
+    own: Mapping[bytes, CommandSpec[Any]]
+    guard: Guard
+    activity: Activity
+    caches: Caches
+    statistics: Statistics
+
+
+class Running:
+    """A script that a client has called; its `Caller`. `ended`: why it must end. `position`: that
+    the replies of the node's own commands in it wait for."""
+
+    def __init__(
+        self, node: Scripting, session: Connection, command: Command, spec: CommandSpec[Any]
+    ) -> None:
+        self.command = command
+        self.is_function = spec.name in FUNCTIONS
+        self.began_ns = node.host.spent_ns()
+        self.pauses = not node.shard.moves.under_way
+        self.wrote = False
+        self.ended: Error | None = None
+        self.position = 0
+        self._node = node
+        self._session = session
+        self._keys = spec.keys_of(command)
+        self._first = self._keys[0] if self._keys else None
+
+    def pause(self, *, wrote: bool) -> None:
+        self.wrote = wrote
+        parent = getcurrent().parent
+        assert parent is not None, "a script has a greenlet of its own"
+        parent.switch()
+        if self.ended is not None:
+            raise self.ended
+
+    def may(self, command: Command) -> bool:
+        spec = find(self._node.table, command)
+        if spec is None:
+            name = "server" if self._node.settings.version.kind == "valkey" else "redis"
+            raise Error(f"ERR Invalid command passed to {name}.acl_check_cmd()")
+        return spec.fits(command) and self._session.user.denial(spec, command) is None
+
+    def call(self, command: Command, run: Callable[[Command], Any], *, one_slot: bool) -> Any:
+        node, session = self._node, self._session
+        spec = find(node.table, command)
+        if spec is None:
+            return run(command)
+        error = self._refusal(command, spec, one_slot=one_slot)
+        if error is not None:
+            node.statistics.by_name[spec.name].rejected += 1
+            return error
+        began = node.host.spent_ns()
+        own = node.own.get(spec.name.encode())
+        if own is None:
+            reply = run(command)
+        else:
+            reply = session.divert(own.run, node, command)
+            self.position = max(self.position, session.diverted_position)
+        node.activity.ran(session, spec, command, began, reply)
+        if node.activity.monitors:
+            node.activity.show("lua", spec, command)
+        if session.tracking is not None and "readonly" in spec.flags:
+            declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
+            node.caches.read(session, (*declared, *spec.keys_of(command)))
+        return reply
+
+    def _refusal(self, command: Command, spec: CommandSpec[Any], *, one_slot: bool) -> Error | None:
+        if not spec.fits(command):
+            return WRONG_NUMBER_IN_SCRIPT
+        if spec.noscript:
+            return Error(FORBIDDEN)
+        if not self._session.user.allows_all:
+            denial = self._node.guard.denial(self._session, spec, command, b"lua")
+            if denial is not None:
+                return Error(f"ERR The user executing the script {_DENIED[denial.reason]}")
+        for key in spec.keys_of(command) if one_slot else ():
+            self._first = key if self._first is None else self._first
+            if slot_of(key) != slot_of(self._first):
+                return OTHER_SLOT
+        return None
+
+
+class Scripts:
+    """`running`: the script that has paused, or None. `busy`: it has taken so long that clients do
+    not wait for it."""
+
+    def __init__(self, node: Scripting) -> None:
+        self.running: Running | None = None
+        self.busy = False
+        self._node = node
+        self._waiting: list[Connection] = []
+
+    def execute(
+        self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
+    ) -> Outcome | Awaitable[Outcome]:
+        """Execute a command that runs a script, like an engine."""
+        own = copy(context)
+        own.caller = running = Running(self._node, session, command, spec)
+        script = greenlet(self._run)
+        outcome: Outcome | Awaitable[Outcome] = script.switch(running, own, context)
+        if script.dead:
+            return outcome
+        sometimes("a script paused")
+        self.running = running
+        return self._finish(script, running, self._node.shard.progress.generation)
+
+    def _run(self, running: Running, own: Context, shared: Context) -> Outcome | Awaitable[Outcome]:
+        outcome = self._node.engine.execute(running.command, own)
+        shared.room = own.room  # of a transaction
+        if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
+            outcome.whole = True
+        return outcome
+
+    async def _finish(self, script: greenlet, running: Running, generation: int) -> Outcome:
+        host, loop = self._node.host, asyncio.get_running_loop()
+        try:
+            while True:
+                host.charge(COMMANDS_A_PAUSE)
+                turn: asyncio.Future[None] = loop.create_future()
+                loop.call_later(0, turn.set_result, None)  # as in `Turns`
+                await turn
+                self._watch(running, generation)
+                outcome: Outcome = script.switch()
+                if script.dead:
+                    return outcome
+        finally:
+            self.running, self.busy = None, False
+            self._wake()
+
+    def _watch(self, running: Running, generation: int) -> None:
+        node = self._node
+        ms = self.duration_ms()
+        if not self.busy and ms >= node.settings.busy_reply_threshold:
+            self.busy = True
+            self._wake()
+        if ms >= node.settings.script_limit_ms and running.ended is None:
+            running.ended = TOO_LONG
+            if running.wrote:
+                node.host.log(f"role: gives up, to undo a script that has taken {ms} ms")
+                node.shard.demote()
+        if node.shard.progress.generation != generation:
+            running.ended = TOO_LONG  # nobody gets its reply, and its data are rebuilt
+
+    def duration_ms(self) -> int:
+        assert self.running is not None
+        return (self._node.host.spent_ns() - self.running.began_ns) // 1_000_000
+
+    # --- other clients
+
+    def hold(self, session: Connection) -> None:
+        """Let a client wait until the script has ended, or has taken long."""
+        session.block()
+        self._waiting.append(session)
+
+    def _wake(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        for session in waiting:
+            session.unblock()
+
+    def refusal(self) -> Error:
+        """Return BUSY."""
+        assert self.running is not None
+        kind = "FUNCTION" if self.running.is_function else "SCRIPT"
+        return Error(
+            f"BUSY Redis is busy running a script. You can only call {kind} KILL or "
+            "SHUTDOWN NOSAVE."
+        )
+
+    def answer(self, name: str) -> Any:
+        """Execute SCRIPT KILL, FUNCTION KILL or FUNCTION STATS while the engine is busy."""
+        running, engine = self.running, self._node.engine
+        assert running is not None
+        assert isinstance(engine, Scripted)
+        if name.startswith("FUNCTION") != running.is_function:
+            return self.refusal()
+        if name == "FUNCTION|STATS":
+            fields = running.command[1], list(running.command), self.duration_ms()
+            named = Map(zip((b"name", b"command", b"duration_ms"), fields, strict=True))
+            return statistics(*engine.scripts()[1:], named)
+        if running.wrote:
+            return UNKILLABLE
+        running.ended = KILLED
+        return OK

@@ -1,0 +1,151 @@
+"""What a node does with the requests of its native front: the `Shortcut` of `servers.front`.
+
+Brief commands on one key, each of a connection that rests, are admitted together, after all have
+arrived, and executed without their connections' turns and queues. `Execution.settle` says what a
+reply waits for, as of any other, and the front holds it. No simulated node has a front: tests
+compare the two on real processes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from copy import copy
+from itertools import chain, groupby
+from operator import itemgetter
+from typing import Any, Protocol
+
+from harness.host import Host
+from targets.engine.protocol import Context, Engine, PlainStrings
+from targets.engine.resp import Command, Error, encode
+from targets.engine.table import CommandSpec
+from targets.memorydb_py.node.activity import Activity
+from targets.memorydb_py.node.admission import Admission
+from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.execution import Execution
+from targets.memorydb_py.node.settings import Settings
+from targets.memorydb_py.node.shard import Shard
+from targets.servers.front import AVAILABLE, REQUEST_BYTES, Front, Replies
+from targets.servers.later import Lane
+from targets.servers.session import Native
+from targets.servers.statistics import Statistics
+
+Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a bare SET
+
+
+class Serving(Protocol):
+    """A node, as `Shortcut` uses it; see there."""
+
+    host: Host
+    engine: Engine
+    settings: Settings
+    shard: Shard
+    admission: Admission
+    execution: Execution
+    activity: Activity
+    blocking: Blocking
+    statistics: Statistics
+
+    @property
+    def ordinary(self) -> bool: ...
+
+
+class Shortcut:
+    def __init__(self, node: Serving, lane: Lane) -> None:
+        self._node = node
+        self._lane = lane
+        plain = {n: s for n, s in node.engine.commands.items() if s.name in node.admission.plain}
+        self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
+        self._set = plain.get(b"SET") if b"MSET" in node.engine.commands else None
+
+    def may_answer(self) -> bool:
+        admission = self._node.admission
+        free = not self._lane.busy and self._node.ordinary
+        return free and admission.check_lease() and admission.whole
+
+    def take(self, news: Sequence[tuple[Connection, Any]], replies: Replies) -> bool:
+        plain, requests = self._plain, list[Request]()
+        for session, command in news:
+            spec = plain.get(command[0]) if type(command) is tuple else None
+            if spec is not None and session.user.allows_all and not session.closing:
+                stores = spec is self._set and len(command) == 3
+                if stores or spec.fits(command):
+                    requests.append((session, command, spec, stores))
+                    continue
+            self._admit(requests, replies)
+            requests = []
+            _front(session).hear(command)  # this may change the node, and the sessions of others
+        self._admit(requests, replies)
+        writes = len(requests) == len(news) and all(request[2].write for request in requests)
+        return writes and self._node.shard.appends.is_crowded
+
+    def _admit(self, requests: Sequence[Request], replies: Replies) -> None:
+        node = self._node
+        if not requests:
+            return
+        if not self.may_answer() or not node.admission.admits_plain(len(requests), REQUEST_BYTES):
+            for session, command, *_ in requests:
+                _front(session).hear(command)
+            return
+        context = copy(node.execution.now())
+        try:
+            for stores, run in groupby(requests, itemgetter(3)):
+                together = stores and not node.settings.notify_keyspace_events
+                (self._store if together else self._execute)(list(run), context, replies)
+        except Exception as e:
+            node.shard.demote()  # the data may differ from the log
+            for session, *_ in requests:
+                _front(session).fail(e)
+        node.statistics.commands += len(requests)
+        node.shard.appends.join(len(requests), replies.held())
+
+    def _execute(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+        node = self._node
+        for session, command, spec, _ in requests:
+            if session.closing:
+                continue
+            session.last_command = spec.name
+            session.active_ns = began = node.host.spent_ns()
+            outcome: Any = node.engine.execute(command, context)
+            reply = outcome.reply
+            node.activity.ran(session, spec, command, began, reply)
+            if isinstance(reply, Error):
+                node.statistics.error(reply)
+            if not spec.write:
+                node.execution.count_hits(outcome)
+            position = node.execution.settle(session, outcome)
+            if not session.closing:  # as it may be by an invalidation that it does not read
+                replies.hold(session.socket, encode(reply, session.protocol), position)
+            if node.blocking.ready:
+                node.blocking.serve()
+
+    def _store(self, requests: Sequence[Request], context: Context, replies: Replies) -> None:
+        """Execute SETs without options as one MSET, and append them as one entry."""
+        node, commands = self._node, [request[1] for request in requests]
+        began = node.host.spent_ns()
+        words = chain.from_iterable(map(itemgetter(1, 2), commands))
+        outcome: Any = node.engine.execute((b"MSET", *words), context)
+        node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
+        outcome.effects[-1:] = commands  # after the deletions of keys that had expired
+        position, hold = node.execution.settle(None, outcome), replies.hold
+        for session, _, _, _ in requests:
+            session.last_command, session.active_ns, session.written = "SET", began, position
+            if not session.closing:
+                hold(session.socket, b"+OK\r\n", position)
+        if node.blocking.ready:
+            node.blocking.serve()
+
+
+def _front(session: Connection) -> Native:
+    assert session.front is not None
+    return session.front
+
+
+def front_of(node: Serving, lane: Lane) -> Front | None:
+    """Return a front for a node; None if this system or its engine allows none."""
+    if not AVAILABLE or not isinstance(node.engine, PlainStrings):
+        return None
+    values, expiring = node.engine.strings()
+    if type(values) is not dict or type(expiring) is not dict:
+        return None
+    return Front(values, expiring, node.shard.tracker.dirty, Shortcut(node, lane), node.statistics)

@@ -1,0 +1,61 @@
+"""Keyspace notifications of random commands, compared with those of a live Redis 7.0."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import hiredis
+
+from targets.engine.encodings import DEFAULT
+from targets.engine.protocol import Context
+from targets.engine.python import PythonEngine
+from tests.support.command_shapes import SHAPES, Shapes
+from tests.support.live import Redis, redis_server
+
+
+def parsed(raw):
+    reader = hiredis.Reader()
+    reader.feed(raw)
+    return reader.gets()
+
+
+def heard(listener):
+    """Return (event, key) of all that a subscriber has got."""
+    listener.send("PING")
+    found = []
+    while (message := parsed(listener.read()))[0] != b"pong":
+        found.append((message[2].partition(b":")[2], message[3]))
+    return found
+
+
+def test_commands_cause_the_events_that_they_cause_in_redis(tmp_path):
+    rng, engine, wrong, seen = random.Random(1), PythonEngine(), {}, set()
+    engine.adjust(DEFAULT, events=True)
+    now_ms = time.time_ns() // 10**6
+    shapes = Shapes(rng, lambda: now_ms + 10**7)
+    with redis_server(tmp_path, "--notify-keyspace-events", "EAn") as port:
+        redis, listener = Redis(port), Redis(port)
+        listener.call("PSUBSCRIBE", "__keyevent@0__:*")
+        for _ in range(8000):
+            name = rng.choice(sorted(SHAPES))
+            spec = engine.commands[name.encode()]
+            command = tuple(w if isinstance(w, bytes) else w.encode() for w in shapes.draw_of(name))
+            if not spec.write or name.startswith("FLUSH"):
+                continue
+            outcome = engine.execute(command, Context(now_ms, rng))
+            ours = [(event.name, event.key) for event in outcome.events]
+            redis.call("MULTI")  # so that nothing blocks, and no key lives to expire
+            redis.call(*command)
+            for key in outcome.writes:
+                redis.call("PERSIST", key)
+                engine.execute((b"PERSIST", key), Context(now_ms, rng))
+            redis.call("EXEC")
+            theirs = [each for each in heard(listener) if each[0] != b"persist" or each in ours]
+            seen.update(event for event, _ in theirs)
+            if ours != list(dict.fromkeys(theirs)):  # MSET has one event for a key
+                wrong[name] = command, ours, theirs
+        redis.close()
+        listener.close()
+    assert not wrong, "\n".join(map(repr, wrong.values()))
+    assert len(seen) > 40

@@ -1,0 +1,141 @@
+"""CLIENT TRACKING: a cache never has what a committed write has replaced."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from tests.targets.memorydb_py.clusters import Cluster, keys_in
+from tests.targets.memorydb_py.shards import QUIET, ROUNDS, SHORT, Shards
+
+FORGET_ALL = [b"invalidate", None]
+
+
+async def tracking(shards, name, *first, options=""):
+    talk = await shards.connect(name, *first)
+    await talk.ask("HELLO 3")
+    assert await talk.ask(f"CLIENT TRACKING ON {options}") == b"OK"
+    return talk
+
+
+def test_an_invalidation_follows_the_old_value_and_does_not_wait_for_its_own_commit():
+    async def scenario(shards):
+        primary = await shards.primary()
+        reader, writer = await tracking(shards, primary), await shards.connect(primary)
+        assert await reader.ask("GET a") is None
+        shards.hold(primary)
+        writer.send("SET a 1")
+        assert await reader.reply(0.1) == [b"invalidate", [b"a"]]
+        reader.send("GET a")
+        await asyncio.sleep(0.1)
+        writer.send("SET a 2")
+        assert await reader.reply(0.1) is QUIET
+        shards.release()
+        assert [await reader.reply(), await reader.reply()] == [b"1", [b"invalidate", [b"a"]]]
+
+    Shards(1).run(scenario)
+
+
+@pytest.mark.parametrize("how", ["cut", "hand-over"])
+def test_caches_are_emptied_before_another_node_serves(how):
+    async def scenario(shards):
+        old = await shards.primary()
+        reader = await tracking(shards, old)
+        await reader.ask("GET a")
+        if how == "cut":
+            shards.cut_from_log(old)
+        else:
+            assert await (await shards.connect(old)).ask("FAILOVER") == b"OK"
+        assert await reader.reply() == FORGET_ALL
+        assert shards.serving() == []
+
+    Shards(2, options=SHORT).run(scenario)
+
+
+def test_caches_are_emptied_before_another_shard_serves():
+    async def scenario(cluster):
+        (key,) = keys_in(0, 99, 1)
+        reader = await tracking(cluster, await cluster.primary_of("s1"))
+        await reader.ask(("GET", key))
+        await cluster.move(0, 99, "s2")
+        assert await reader.reply() == FORGET_ALL
+        assert not cluster.nodes[await cluster.primary_of("s2")].shard.slots.owns(0)
+
+    Cluster(3).run(scenario)
+
+
+def test_a_replica_tells_of_writes_and_of_keys_that_expire():
+    async def scenario(shards):
+        writer = await shards.to_primary()
+        reader = await tracking(shards, (await shards.replicas())[0], "READONLY", options="BCAST")
+        await writer.ask("SET a 1 PX 100")
+        assert [await reader.reply(), await reader.reply()] == [[b"invalidate", [b"a"]]] * 2
+        await writer.ask("FLUSHALL")
+        assert await reader.reply() == FORGET_ALL
+
+    Shards(4).run(scenario)
+
+
+def test_what_a_transaction_reads_after_its_own_write_is_tracked_with_noloop():
+    async def scenario(shards):
+        reader = await tracking(shards, await shards.primary(), options="NOLOOP")
+        assert (await reader.asks("MULTI", "SET a 1", "GET a", "EXEC"))[-1] == [b"OK", b"1"]
+        await (await shards.to_primary()).ask("SET a 2")
+        assert await reader.reply() == [b"invalidate", [b"a"]]
+
+    Shards(5).run(scenario)
+
+
+@pytest.mark.parametrize("seed", range(ROUNDS))
+def test_after_any_reply_a_cache_has_nothing_that_was_replaced_before_its_command(seed):
+    """Reads and writes of each way overlap. Values grow, so a smaller one is an older one."""
+    rng, keys = random.Random(seed), ["{t}a", "{t}b", "{t}c"]
+    acknowledged = dict.fromkeys(keys, 0)
+    writes = [("INCR",), ("EVAL", "return redis.call('INCR', KEYS[1])", 1)]
+    reads = [("GET",), ("EVAL_RO", "return redis.call('GET', KEYS[1])", 1)]
+
+    async def write(talk):
+        while True:
+            key = rng.choice(keys)
+            acknowledged[key] = max(await talk.ask((*rng.choice(writes), key)), acknowledged[key])
+            await asyncio.sleep(rng.random() / 100)
+
+    async def scenario(shards):
+        reader, cache, hits = await tracking(shards, await shards.primary()), {}, 0
+        writers = [asyncio.create_task(write(await shards.to_primary())) for _ in range(3)]
+        for _ in range(300):
+            before, key = dict(acknowledged), rng.choice(keys)
+            reader.send((*rng.choice(reads), key))
+            while isinstance(reply := await reader.reply(), list):
+                cache.pop(reply[1][0].decode(), None)
+            cache[key] = int(reply or 0)
+            hits += len(cache) - 1
+            assert all(value >= before[name] for name, value in cache.items())
+        assert hits > 50
+        assert min(acknowledged.values()) > 5
+        for each in writers:
+            each.cancel()
+
+    Shards(seed).run(scenario)
+
+
+def test_a_key_that_the_table_has_no_room_for_is_invalidated_after_its_value():
+    async def scenario(shards):
+        reader = await tracking(shards, await shards.primary())
+        replies = await reader.asks("MULTI", "GET {t}a", "GET {t}b", "GET {t}c", "EXEC")
+        assert replies[-1] == [None] * 3
+        assert await reader.reply() == [b"invalidate", [b"{t}a"]]
+
+    Shards(6, options={**SHORT, "tracking-table-max-keys": "1"}).run(scenario)
+
+
+def test_an_exception_from_caching_ends_with_a_command_that_is_refused():
+    async def scenario(shards):
+        reader = await tracking(shards, await shards.primary(), options="OPTOUT")
+        await reader.asks("CLIENT CACHING NO", "GET", "GET a")
+        await (await shards.to_primary()).ask("SET a 1")
+        assert await reader.reply() == [b"invalidate", [b"a"]]
+
+    Shards(7).run(scenario)

@@ -1,0 +1,99 @@
+"""What a node tells of its commands: statistics, SLOWLOG, MONITOR, notifications; CLIENT PAUSE."""
+
+from __future__ import annotations
+
+import asyncio
+
+from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, SHORT, Shards
+
+
+def test_commands_are_counted_by_name_also_in_transactions_and_scripts():
+    async def scenario(shards):
+        talk = await shards.to_primary()
+        await talk.asks("SET a x", "GET a", "INCR a", "INCR", "MULTI", "GET a", "EXEC",
+                        ("EVAL", "return redis.call('GET', 'a')", 0))  # fmt: skip
+        lines = (await talk.ask("INFO commandstats")).decode().split()
+        counted = dict(line.split(":") for line in lines if ":" in line)
+        assert counted["cmdstat_get"].startswith("calls=3,")
+        assert counted["cmdstat_incr"].startswith("calls=1,")
+        assert counted["cmdstat_incr"].endswith("rejected_calls=1,failed_calls=1")
+        assert b"cmdstat" not in await talk.ask("INFO")
+        assert (await talk.ask("LATENCY HISTOGRAM get"))[1][:2] == [b"calls", 3]
+
+    Shards(1, nodes=1).run(scenario)
+
+
+def test_no_password_is_in_the_slow_log_or_at_a_monitor():
+    secret = ("AUTH secret", "AUTH u secret", "HELLO 2 AUTH u secret", "ACL SETUSER u on >secret",
+              "CONFIG SET requirepass secret", "ACL SETUSER u <secret <secret")  # fmt: skip
+
+    async def scenario(shards):
+        monitor, talk = await shards.to_primary(), await shards.to_primary()
+        assert await monitor.ask("MONITOR") == b"OK"
+        replies = await talk.asks(*secret, ("GET", 'a"\n'))
+        slow = await talk.ask("SLOWLOG GET -1")
+        shown = [await monitor.reply() for _ in range(4)]
+        assert shown[-1].endswith(rb'"GET" "a\"\n"')
+        assert slow[0][3] == [b"GET", b'a"\n']
+        assert len(slow) > len(secret)
+        assert "secret" not in repr((replies, slow, shown, await talk.asks("ACL LOG", "ACL LIST")))
+
+    Shards(2, nodes=1, options={**LONG, "slowlog-log-slower-than": "0"}).run(scenario)
+
+
+def test_a_long_script_is_a_spike():
+    async def scenario(shards):
+        talk = await shards.to_primary()
+        await talk.asks("CONFIG SET latency-monitor-threshold 1", ("EVAL", "for i=1,2e6 do end", 0))
+        ((event, _, ms, most),) = await talk.ask("LATENCY LATEST")
+        assert (event, most) == (b"command", ms)
+        assert f"high {ms} ms".encode() in await talk.ask("LATENCY GRAPH command")
+        assert await talk.asks("LATENCY RESET", "LATENCY HISTORY command") == [1, []]
+
+    Shards(3, nodes=1).run(scenario)
+
+
+def test_notifications_come_on_every_node_and_only_of_committed_writes():
+    async def scenario(shards):
+        primary = await shards.primary()
+        listeners = {name: await shards.connect(name) for name in shards.names}
+        for talk in listeners.values():
+            await talk.ask("SUBSCRIBE __keyevent@0__:set")
+        writer = await shards.connect(primary)
+        await writer.ask("SET kept 1")
+        assert {(await talk.reply())[2] for talk in listeners.values()} == {b"kept"}
+        shards.cut_from_log(primary)
+        assert await writer.ask("SET lost 1") == CLOSED
+        assert {await talk.reply(1) for talk in listeners.values()} <= {QUIET, CLOSED}
+
+    Shards(4, options={**SHORT, "notify-keyspace-events": "EA"}).run(scenario)
+
+
+def test_a_pause_holds_writes_in_their_order_and_costs_no_lease():
+    async def scenario(shards):
+        primary = await shards.primary()
+        operator, talk = await shards.connect(primary), await shards.connect(primary)
+        assert await operator.ask("CLIENT PAUSE 3000 WRITE") == b"OK"
+        talk.send("GET a", "SET a 1", "GET a")
+        assert [await talk.reply(), await talk.reply(2)] == [None, QUIET]
+        assert await operator.ask(("EVAL", "#!lua flags=no-writes\nreturn 1", 0)) == 1
+        assert [await talk.reply(), await talk.reply()] == [b"OK", b"1"]
+        assert await operator.ask("CLIENT PAUSE 500") == b"OK"
+        assert await talk.ask("GET a", within=0.4) is QUIET
+        assert await talk.reply() == b"1"
+        assert len(shards.roles("primary")) == 1
+
+    Shards(5, options=SHORT).run(scenario)
+
+
+def test_only_idle_clients_time_out():
+    async def scenario(shards):
+        idle, blocked, listener, busy = [await shards.to_primary() for _ in range(4)]
+        await listener.ask("SUBSCRIBE news")
+        blocked.send("BLPOP jobs 0")
+        for _ in range(6):
+            assert await busy.ask("GET a") is None
+            await asyncio.sleep(0.5)
+        assert [await t.reply(0.1) for t in (idle, blocked, listener)] == [CLOSED, QUIET, QUIET]
+
+    Shards(6, nodes=1, options={**LONG, "timeout": "1"}).run(scenario)

@@ -1,0 +1,215 @@
+"""The native front of a real node, beside a node that serves its clients in Python alone."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import signal
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from harness.bench import servers
+from targets.engine.resp import pack
+from targets.servers.front import AVAILABLE
+from tests.support.command_shapes import KEYS, SHAPES, Shapes
+from tests.support.live import Redis
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")]
+
+# What depends on the time, waits, or takes long is left out.
+TIMED = ("EXPIRE", "TTL", "SETEX", "GETEX", "X", "B", "LCS")
+NAMES = sorted(
+    name for name in SHAPES if not any(part in name[:7] for part in TIMED) and name != "SET"
+)
+OF_CONNECTIONS = ["MULTI", "EXEC", "DISCARD", "CLIENT REPLY SKIP", "get", "NOSUCH", "PING"]
+
+
+@contextlib.contextmanager
+def node(folder, *options):
+    with servers.running([servers.REFERENCE], folder, options) as (server,):
+        yield server
+
+
+def requests(seed, count):
+    """Yield bytes as a client may send them: single commands, pipelines, and parts of both."""
+    rng = random.Random(seed)
+    shapes = Shapes(rng, lambda: 10**12)
+
+    def command():
+        key, kind = rng.choice(KEYS["string"]), rng.random()
+        if kind < 0.35:
+            return [rng.choice(["GET", "get", "Get"]), rng.choice([key, *KEYS["list"]])]
+        if kind < 0.55:
+            value = "v" * rng.choice([0, 1, 100, 16_384, 16_385, 300_000])
+            return ["SET", key, value, *rng.choice([[], [], ["EXAT", "9999999999"], ["GET"]])]
+        return (
+            rng.choice(OF_CONNECTIONS).split() if kind < 0.6 else shapes.draw_of(rng.choice(NAMES))
+        )
+
+    for _ in range(count):
+        commands = [command() for _ in range(rng.choice([1, 1, 1, 2, 5]))]
+        data = b"".join(
+            pack(w if isinstance(w, bytes) else w.encode() for w in c) for c in commands
+        )
+        cut = rng.choice([0, 0, 0, rng.randrange(len(data))])
+        yield from filter(None, (data[:cut], data[cut:]))
+
+
+def played(port, seed, protocol):
+    """Return all that a node answers to them. Some are sent before the last reply has come."""
+    rng = random.Random(seed)
+    with socket.create_connection(("127.0.0.1", port)) as own, ThreadPoolExecutor(1) as pool:
+        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        replies = pool.submit(own.makefile("rb").read)
+        own.sendall(b"HELLO %d\r\nECHO begin\r\n" % protocol)
+        for data in requests(seed, 1000):
+            own.sendall(data)
+            time.sleep(rng.choice([0, 0.0002, 0.002]))
+        own.sendall(b"PING\r\nQUIT\r\n")
+        return replies.result(30).partition(b"begin")[2]
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_the_front_answers_as_python_does(protocol, tmp_path):
+    found = []
+    for option in ("native-front=1", "native-front=0"):
+        with node(tmp_path / option, option) as server, server.client() as client:
+            replies = played(server.port, protocol, protocol)
+            told = client.info("all")
+            assert told["native_front"] == int(option[-1])
+            counts = [told[name] for name in ("keyspace_hits", "keyspace_misses")]
+            found.append([replies, client.execute_command("DEBUG DIGEST"), counts,
+                          told["cmdstat_get"]["calls"]])  # fmt: skip
+    assert found[0] == found[1]
+    assert len(found[0][0]) > 100_000
+
+
+@pytest.fixture
+def resting():
+    """Returns connections whose next requests the front takes."""
+    made = []
+
+    def connect(server, count):
+        made.extend(Redis(server.port) for _ in range(count))
+        for each in made:
+            each.call("PING")
+        return made
+
+    yield connect
+    for each in made:
+        each.close()
+
+
+def is_quiet(connection):
+    connection._socket.settimeout(0.3)
+    try:
+        connection._socket.recv(1, socket.MSG_PEEK)
+    except TimeoutError:
+        return True
+    else:
+        return False
+    finally:
+        connection._socket.settimeout(10)
+
+
+def test_the_front_shows_nothing_before_its_commit(resting, tmp_path):
+    with node(tmp_path) as server:
+        writer, reader, other = resting(server, 3)
+        for az in server.processes[:3]:
+            az.send_signal(signal.SIGSTOP)
+        writer.send("SET", "a", "1")
+        assert is_quiet(writer)
+        reader.send("GET", "a")
+        assert is_quiet(reader)
+        writer.send("GET", "b")  # behind a reply that is held
+        assert other.call("GET", "b") == b"$-1\r\n"
+        assert is_quiet(writer)
+        for az in server.processes[:3]:
+            az.send_signal(signal.SIGCONT)
+        assert [writer.read(), writer.read()] == [b"+OK\r\n", b"$-1\r\n"]
+        assert reader.read() == b"$1\r\n1\r\n"
+
+
+def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(resting, tmp_path):
+    with node(tmp_path, "lease-ms=1000", "backoff-ms=1100") as server:
+        writer, reader = resting(server, 2)
+        for az in server.processes[:3]:
+            az.send_signal(signal.SIGSTOP)
+        writer.send("SET", "a", "1")
+        time.sleep(1.2)
+        assert reader.call("GET", "b").startswith(b"-CLUSTERDOWN")
+        assert writer.line() == b""
+
+
+def test_the_front_heeds_users_pauses_monitors_and_scripts(resting, tmp_path):
+    with node(tmp_path, "busy-reply-threshold=50") as server:
+        operator, client, monitor = resting(server, 3)
+        operator.call("ACL", "SETUSER", "default", "-get")
+        assert client.call("GET", "a").startswith(b"-NOPERM")
+        operator.call("ACL", "SETUSER", "default", "+@all")
+        operator.call("CLIENT", "PAUSE", "600")
+        client.send("GET", "a")
+        assert is_quiet(client)
+        assert client.read() == b"$-1\r\n"
+        operator.send("EVAL", "while true do end", "0")
+        while not client.call("GET", "a").startswith(b"-BUSY"):
+            pass
+        assert client.call("SCRIPT", "KILL") == b"+OK\r\n"
+        operator.read()
+        monitor.call("MONITOR")
+        client.call("GET", "a")
+        assert monitor.line().endswith(b'"GET" "a"\r\n')
+
+
+def test_a_client_that_does_not_read_gets_everything_later_and_holds_up_nobody(resting, tmp_path):
+    with node(tmp_path) as server:
+        slow, other = resting(server, 2)
+        other.call("SET", "a", "v" * 16_000)
+        for _ in range(2000):
+            slow.send("GET", "a")
+        assert other.call("STRLEN", "a") == b":16000\r\n"
+        assert {len(slow.read()) for _ in range(2000)} == {16_010}
+        for _ in range(2000):
+            slow.send("GET", "a")
+        slow.close()
+        while b"connected_clients:1\r" not in other.call("INFO", "clients"):
+            time.sleep(0.01)
+
+
+def test_sets_that_arrive_together_do_all_that_each_would(resting, tmp_path):
+    """They are one entry. Watchers, caches, times to live and the last of two must not notice."""
+    with node(tmp_path) as server:
+        watcher, cache, *writers = resting(server, 102)
+        cache.call("SET", "k1", "old", "EX", "999")
+        cache.call("HELLO", "3")
+        cache.call("CLIENT", "TRACKING", "ON")
+        cache.call("GET", "k2")
+        watcher.call("WATCH", "k3")
+        for turn in range(3):
+            server.processes[-1].send_signal(signal.SIGSTOP)
+            for i, writer in enumerate(writers):
+                writer.send(
+                    *(("INCR", "n") if i % 25 == 24 else ("SET", f"k{i % 50}", f"{turn}/{i}"))
+                )
+            server.processes[-1].send_signal(signal.SIGCONT)
+            assert {writer.read()[:1] for writer in writers} == {b"+", b":"}
+        assert b"invalidate" in cache.read()
+        assert [watcher.call(word) for word in ("MULTI", "EXEC")][1] == b"*-1\r\n"
+        with server.client() as client:
+            assert (client.get("k1"), client.ttl("k1"), client.get("n")) == (b"2/51", -1, b"12")
+            told, digest = client.info("all"), client.execute_command("DEBUG DIGEST")
+        assert told["cmdstat_set"]["calls"] == 289
+        assert told["log_committed"] < 100
+        with server.processes.pop() as first:
+            first.kill()
+        short = ["--option", "lease-ms=600", "--option", "backoff-ms=1000"]
+        server.processes.append(server.run("n1", [*server.commands["n1"], *short]))
+        while (
+            b"has applied" not in (server.folder / "n1.log").read_bytes().rpartition(b"primary")[2]
+        ):
+            time.sleep(0.05)
+        with server.client() as client:
+            assert client.execute_command("DEBUG DIGEST") == digest
