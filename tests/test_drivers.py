@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 import harness
+from harness.checkers.claims.cache import STALE
 from harness.checkers.claims.driver import INVENTED, TWICE
 from harness.cli.commands import cli
 from harness.drivers import BUILT_IN
@@ -26,7 +27,7 @@ from harness.running.driver_lines import Answer, Driver
 from harness.running.program import Program
 from harness.spec import Spec
 from harness.workloads.driven import COMMANDS
-from tests.conftest import require
+from tests.conftest import ROOT, require
 from tests.support.external_servers import ask
 from tests.support.live import redis_server
 
@@ -51,7 +52,7 @@ def play(folder: Path, driver: str, **options) -> Results:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("workload", COMMANDS)
+@pytest.mark.parametrize("workload", sorted(COMMANDS.keys() - {"cache"}))
 def test_a_careful_driver_is_valid(workload: str, nothing_left: Path) -> None:
     results = play(nothing_left, "redis-py", workload=workload)
     assert results.valid is True, results.why
@@ -195,3 +196,29 @@ def test_the_command_of_a_run_names_the_driver() -> None:
     assert words[words.index("--driver") + 1] == "./mine --fast"
     assert words[words.index("--workload") + 1] == "counter"
     assert spec.directory_name == "redis-counter-mine-none"
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("how", "valid"), [("heeds", True), ("ignores", False)])
+def test_a_cache_that_ignores_invalidations_is_stale(how, valid, nothing_left):
+    caching = CARELESS.replace("careless", "caching")
+    claim = play(nothing_left, f"{caching} {how}", workload="cache").claims["fresh-cache"]
+    assert claim.valid is valid, claim.why
+    assert valid or list(claim.evidence["violations"]) == [STALE]
+
+
+@pytest.mark.real
+def test_a_driver_without_a_cache_proves_nothing_of_one(nothing_left):
+    results = play(nothing_left, "redis-py", workload="cache")
+    assert results.valid == "unknown"
+    assert "needs a client-side cache" in results.claims["fresh-cache"].why
+
+
+@pytest.mark.real
+def test_the_cache_of_node_redis_is_fresh_while_the_reference_fails_over(nothing_left, monkeypatch):
+    require((ROOT / "node_modules" / "redis").is_dir(), "no node-redis: npm install")
+    monkeypatch.chdir(ROOT)
+    spec = Spec(target="memorydb", driver="node-redis", workload="cache", time_limit_s=8, seed=1,
+                nemesis="failover,partition-primary")  # fmt: skip
+    claim = harness.run(spec, harness.plan_run(nothing_left, "driver")).claims["fresh-cache"]
+    assert claim.valid is True, claim.why

@@ -114,8 +114,8 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "--driver",
     default=None,
     metavar="DRIVER",
-    help="Play the workload (set, queue, counter or lock) through redis-py, valkey-glide, ioredis, "
-    "node-redis or 'COMMAND …': see docs/drivers.md.",
+    help="Play the workload (set, queue, counter, lock or cache) through redis-py, valkey-glide, "
+    "ioredis, node-redis or 'COMMAND …': see docs/drivers.md.",
 )
 @click.option(
     "--nemesis",

@@ -1,4 +1,4 @@
-// Performs commands through ioredis or node-redis, with their own defaults.
+// Performs commands through ioredis or node-redis, with their own defaults, or with a cache.
 //
 //     node harness/drivers/node.mjs ioredis
 //
@@ -52,7 +52,8 @@ const drivers = {
     return (_key, words) => client.call(...words);
   },
 
-  async "node-redis"({ createClient, createCluster, createSentinel }) {
+  async "node-redis"({ createClient, createCluster, createSentinel }, cached) {
+    const cache = cached ? { RESP: 3, clientSideCache: { ttl: 0, maxEntries: 0 } } : {};
     const login = { username: env.REDIS_USERNAME, password: env.REDIS_PASSWORD };
     if (tls) login.socket = { tls };
     const nodes = addresses("REDIS_CLUSTER_NODES");
@@ -61,7 +62,7 @@ const drivers = {
     let call;
     if (nodes) {
       const rootNodes = nodes.map((socket) => ({ socket }));
-      client = createCluster({ rootNodes, defaults: login });
+      client = createCluster({ rootNodes, defaults: login, ...cache });
       call = (key, words) => client.sendCommand(key, false, words);
     } else if (sentinels) {
       client = createSentinel({
@@ -69,15 +70,17 @@ const drivers = {
         sentinelRootNodes: sentinels,
         nodeClientOptions: login,
         sentinelClientOptions: { socket: login.socket },
+        ...cache,
       });
       call = (_key, words) => client.sendCommand(false, words);
     } else {
-      client = createClient({ url: env.REDIS_URL });
+      client = createClient({ url: env.REDIS_URL, ...cache });
       call = (_key, words) => client.sendCommand(words);
     }
     client.on("error", (error) => console.error(String(error)));
     await client.connect();
-    return call;
+    // Only commands that are called by their names are cached.
+    return (key, words) => (cached && words[0] === "GET" ? client.get(key) : call(key, words));
   },
 };
 
@@ -87,12 +90,14 @@ if (!env.REDIS_URL) {
 }
 const name = process.argv[2];
 const call = await drivers[name](load(packages[name]));
+let caching; // a second client, which has a cache if the driver has any
 const lines = createInterface({ input: process.stdin });
 lines.on("line", async (line) => {
-  const { id, key, command } = JSON.parse(line);
+  const { id, key, command, cached } = JSON.parse(line);
   let told;
   try {
-    told = { value: await call(key, command) };
+    if (cached) caching ??= drivers[name](load(packages[name]), true);
+    told = { value: await (cached ? await caching : call)(key, command) };
   } catch (error) {
     told = { error: String(error) };
   }

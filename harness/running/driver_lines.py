@@ -11,19 +11,20 @@ from typing import Any, Final
 import msgspec
 
 from harness.running.hiding import Hider
-from harness.workloads.driven import key_of
+from harness.workloads.driven import is_cached, key_of
 
 ENDED: Final = "it has ended"
 SHOWN: Final = 80  # characters of a line that is none
 GIVEN: Final = re.compile(r'null|"OK"|"?-?\d+"?')  # as servers answer the calls: no password
 
 
-class _Asked(msgspec.Struct):
+class _Asked(msgspec.Struct, omit_defaults=True):
     """A line to the driver."""
 
     id: int
     key: str
     command: list[str]
+    cached: bool = False
 
 
 class Answer(msgspec.Struct):
@@ -97,6 +98,6 @@ class Driver:
             answered.cancel()
         else:
             self._waiting[number] = answered
-            asked = _Asked(number, key_of(command), command)
+            asked = _Asked(number, key_of(command), command, is_cached(command))
             self._input.write(msgspec.json.encode(asked) + b"\n")
         return await answered

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from harness.checkers.claims.cache import FreshCache
 from harness.checkers.claims.driver import CallersBack, OncePerCall
 from harness.checkers.claims.driver_effects import ACQUIRE, RELEASE, TAKE
 from harness.checkers.verdict import Checker
@@ -19,6 +20,8 @@ from harness.workloads.base import WorkloadOptions
 
 CALLS_A_KEY: Final = 2000  # of all callers, so that no set or list becomes long
 LEASE_MS: Final = 500
+CACHE: Final = "cache"
+CACHED_KEYS: Final = 16  # of a writer
 REPEATABLE: Final = frozenset({"SADD", RELEASE})  # each element and each owner is unique
 
 
@@ -58,8 +61,20 @@ def _lock_or_release(turn: Turn) -> list[str]:
     return ["EVAL", ACQUIRE, "1", lock, str(turn.number), str(LEASE_MS)]
 
 
+def _write_or_read(turn: Turn) -> list[str]:
+    """Every fourth caller writes its own keys in turn. The others read them through a cache, and
+    now and then ask what no cache answers."""
+    writer, mixed = turn.caller // 4, turn.number * 2654435761 >> 16
+    if turn.caller % 4:
+        name = "GET" if mixed // CACHED_KEYS % 8 else "STRLEN"
+        return [name, f"{turn.prefix}cached{writer}:{mixed % CACHED_KEYS}"]
+    last = -1 if turn.before is None else int(turn.before.command[1].rpartition(":")[2])
+    return ["SET", f"{turn.prefix}cached{writer}:{(last + 1) % CACHED_KEYS}", str(turn.number)]
+
+
 COMMANDS: Final[Mapping[str, Callable[[Turn], list[str]]]] = {
     "set": _add, "queue": _push_or_take, "counter": _count, "lock": _lock_or_release,
+    CACHE: _write_or_read,
 }  # fmt: skip
 
 
@@ -68,9 +83,14 @@ def key_of(command: list[str]) -> str:
     return command[3 if command[0] == "EVAL" else 1]
 
 
+def is_cached(command: list[str]) -> bool:
+    """Return whether a call is one of the client with a cache."""
+    return command[0] in ("GET", "STRLEN")
+
+
 class Driven(Application):
     """Claims: those of an application, and that the driver had each call done once at most, and
-    told its caller what a server had answered."""
+    told its caller what a server had answered; of `cache`, that the driver's cache was fresh."""
 
     def __init__(self, name: str, options: WorkloadOptions) -> None:
         """Raises `UsageError` if no workload of this name can be played through a driver."""
@@ -87,8 +107,7 @@ class Driven(Application):
 
     def claims(self) -> dict[str, Checker]:
         # What an application's claims suspect of connections is known of calls.
-        return {
-            **self.claims_of_database(),
-            "driver": OncePerCall(self.judgement, REPEATABLE),
-            "callers": CallersBack(),
-        }
+        own: dict[str, Checker] = {"driver": OncePerCall(self.judgement, REPEATABLE)}
+        if self.name == CACHE:
+            own = {"fresh-cache": FreshCache()}
+        return {**self.claims_of_database(), **own, "callers": CallersBack()}
