@@ -1,0 +1,82 @@
+"""Runs the tests of redis-py, as they are, against the reference and against Redis in cluster mode.
+
+    python -m tests.suites.redis_py SOURCE OUT [--python PROGRAM] [--only tests/test_lock.py]
+
+SOURCE is a checkout of redis-py; PROGRAM has what its tests need. It prints the tests that pass on
+Redis alone. Some of them connect to port 6379 whatever they are told: give the whole a network
+namespace of its own (`unshare --net`, `ip link set lo up`).
+"""
+
+import argparse
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from xml.etree import ElementTree
+
+from harness.binaries import find_server
+from tests.suites.servers import cluster_of_one, reference
+
+NAMES = ("commands", "encoding", "function", "lock", "monitor", "pipeline", "pubsub", "scripting")
+FILES = [
+    *(f"tests/test_{name}.py" for name in (*NAMES, "cache", "hash")),
+    *(f"tests/test_asyncio/test_{name}.py" for name in NAMES if name != "function"),
+]
+# The suite takes cluster clients for a server in cluster mode, and skips most of itself then.
+PLAIN = """
+import sys, pytest
+class Plain:
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionstart(self):
+        sys.modules["tests.conftest"].REDIS_INFO["cluster_enabled"] = False
+sys.exit(pytest.main(sys.argv[1:], plugins=[Plain()]))
+"""
+
+
+def outcomes(given, file, server, name):
+    """Run a file against a server; return the error of each test, "" if it passed."""
+    report = given.out.absolute() / f"{name}-{file.replace('/', '-')}.xml"
+    with server as port, report.with_suffix(".log").open("wb") as log:
+        subprocess.run(
+            [given.python, "-c", PLAIN, file, f"--redis-url=redis://127.0.0.1:{port}/0",
+             "--redis-cluster-nodes=1", "-m", "not onlycluster and not redismod and not replica",
+             "-p", "no:cacheprovider", "--timeout=20", "--tb=short", f"--junitxml={report}"],
+            cwd=given.source, stdout=log, stderr=log, check=False,
+        )  # fmt: skip
+    return {
+        f"{case.get('classname')}.{case.get('name')}": " ".join(
+            each.get("message") or each.tag for each in case if not each.tag.startswith("system")
+        )
+        for case in ElementTree.parse(report).iter("testcase")
+    }
+
+
+def compared(given, file):
+    """Return how many tests pass on Redis, and the errors of those that fail here."""
+    theirs = outcomes(given, file, cluster_of_one(find_server("redis")), "redis")
+    ours = outcomes(given, file, reference(), "reference")
+    passing = [name for name, error in theirs.items() if not error]
+    return len(passing), {name: ours.get(name, "not run") for name in passing if ours.get(name, 1)}
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("source", type=Path)
+    parser.add_argument("out", type=Path)
+    parser.add_argument("--python", default=sys.executable)
+    parser.add_argument("--only", action="append", help="a file of the suite")
+    given = parser.parse_args()
+    given.out.mkdir(parents=True, exist_ok=True)
+    with ThreadPoolExecutor(3) as pool:
+        found = list(pool.map(lambda file: compared(given, file), given.only or FILES))
+    failed = {name: error for _, errors in found for name, error in errors.items()}
+    for name, error in failed.items():
+        print(f"{name}: {error[:200]!r}")
+    print(
+        f"{sum(count for count, _ in found)} tests pass on Redis; {len(failed)} of them fail here"
+    )
+    return int(bool(failed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

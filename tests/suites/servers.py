@@ -1,0 +1,50 @@
+"""The servers against which a suite runs, each with all slots."""
+
+import contextlib
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+import redis
+
+from harness.bench import servers
+
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # a suite waits for each of its writes
+
+
+@contextlib.contextmanager
+def reference(options=()):
+    """Run a node and its log; yield its port."""
+    with (
+        tempfile.TemporaryDirectory(dir=MEMORY) as folder,
+        servers.running([servers.REFERENCE], Path(folder), options) as (server,),
+    ):
+        yield server.port
+
+
+@contextlib.contextmanager
+def cluster_of_one(program):
+    """Run a Redis or a Valkey in cluster mode; yield its port."""
+    port, bus = servers.free_ports(2)
+    options = {
+        "bind": "127.0.0.1", "port": port, "cluster-port": bus, "cluster-enabled": "yes",
+        "save": "", "enable-protected-configs": "yes", "enable-debug-command": "yes",
+    }  # fmt: skip
+    words = [word for name, value in options.items() for word in (f"--{name}", str(value))]
+    with tempfile.TemporaryDirectory() as folder:
+        process = subprocess.Popen(
+            [Path(program).absolute(), *words], cwd=folder, stdout=subprocess.DEVNULL
+        )
+        try:
+            while not servers.serves(port):
+                assert process.poll() is None, f"{program} has ended"
+                time.sleep(0.05)
+            with redis.Redis(port=port) as client:
+                client.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+                while b"cluster_state:ok" not in client.execute_command("CLUSTER", "INFO"):
+                    time.sleep(0.05)
+            yield port
+        finally:
+            process.kill()
+            process.wait()

@@ -1,0 +1,181 @@
+"""Runs the TCL suite of Redis or of Valkey, as it is, against the reference.
+
+    python -m tests.suites.tcl SOURCE OUT [--option answers-as=valkey-8.0] [--only unit/type/set]
+
+SOURCE is a checkout in which `make` has run. The suite runs twice in its external cluster mode.
+First against its own server, through a proxy that notes the commands of each test: a test does not
+apply if it sends one that Amazon restricts, or fails there. OUT/tests.json lists them, and is used
+again if it is there. Then against the reference, a new one for each file, with the output in OUT.
+A test that applies and is not reached has failed.
+
+The suite names each test to its server before it begins, and says nothing at its end. So what a
+file does between two tests counts for the first of them.
+"""
+
+import argparse
+import asyncio
+import itertools
+import json
+import re
+import signal
+import subprocess
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from os import killpg
+from pathlib import Path
+
+from targets.engine.resp import RequestParser
+from tests.suites.servers import cluster_of_one, reference
+
+# docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html
+RESTRICTED = (
+    "ACL DELUSER", "ACL LOAD", "ACL SAVE", "ACL SETUSER", "BGREWRITEAOF", "BGSAVE",
+    "CLUSTER ADDSLOTS", "CLUSTER DELSLOTS", "CLUSTER SETSLOT", "CONFIG", "DEBUG", "MIGRATE",
+    "MODULE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN", "SLAVEOF", "SYNC",
+)  # fmt: skip
+# The suite's own marks of tests that need DEBUG, SYNC, SAVE, or CONFIG SET maxmemory.
+TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory"
+BEGINS = b"### Starting test "
+WANTED = 0.98
+PORTS = itertools.count(12_000, 32)  # of the suite itself, which needs each plus 10,000, too
+
+
+def files_of(source):
+    listed = subprocess.run(
+        ["tclsh", "tests/test_helper.tcl", "--list-tests"],
+        cwd=source, capture_output=True, text=True, check=True,
+    )  # fmt: skip
+    return listed.stdout.split()
+
+
+def run_file(source, file, port, log, patience_s):
+    """Run a file of the suite; return the names of the tests that passed, with how often."""
+    command = [
+        "tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(port),
+        "--cluster-mode", "--durable", "--dont-clean", "--tags", TAGS, "--single", file,
+        "--baseport", str(next(PORTS)), "--timeout", str(patience_s),
+    ]  # fmt: skip
+    with log.open("wb") as out:
+        suite = subprocess.Popen(
+            command, cwd=source, env={"PATH": "/usr/bin:/bin", "TERM": "dumb"},
+            stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True,
+        )  # fmt: skip
+        suite.wait()
+    with suppress(ProcessLookupError):
+        killpg(suite.pid, signal.SIGKILL)
+    text = log.read_text(errors="replace")
+    assert f"Testing {file}" in text, f"the suite did not start: see {log}"
+    return Counter(re.findall(r"^\[ok\]: (.*) \(\d+ ms\)$", text, re.MULTILINE))
+
+
+class Listener:
+    """A proxy. `tests`: (name, the restricted commands that it sent), in order."""
+
+    def __init__(self, port):
+        self.tests = []
+        self._port = port
+
+    async def relay(self, reader, writer):
+        replies, server = await asyncio.open_connection("127.0.0.1", self._port)
+        await asyncio.gather(
+            self._copy(reader, server, RequestParser()), self._copy(replies, writer)
+        )
+
+    async def _copy(self, reader, writer, parser=None):
+        with suppress(OSError):
+            while data := await reader.read(1 << 20):
+                for command in parser.feed(data) if parser else ():
+                    self._note(command)
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+    def _note(self, command):
+        if command[-1].startswith(BEGINS):
+            name = command[-1].removeprefix(BEGINS).decode(errors="replace")
+            self.tests.append((name.rpartition(" in ")[0], set()))
+        elif self.tests:
+            words = [word[:20].decode("latin-1").upper() for word in command[:2]]
+            self.tests[-1][1].update({words[0], " ".join(words)}.intersection(RESTRICTED))
+
+
+def listed(source, file, out):
+    """Return [name, why it does not apply or ""] for each test of a file."""
+
+    async def listen(port):
+        listener = Listener(port)
+        async with await asyncio.start_server(listener.relay, "127.0.0.1", 0) as proxy:
+            front = proxy.sockets[0].getsockname()[1]
+            log = out / f"own-{file.replace('/', '-')}.log"
+            return listener.tests, await asyncio.to_thread(run_file, source, file, front, log, 300)
+
+    (server,) = (
+        source.glob("src/valkey-server") if is_valkey(source) else source.glob("src/redis-server")
+    )
+    with cluster_of_one(server) as port:
+        tests, passed = asyncio.run(listen(port))
+    found = []
+    for name, restricted in tests:
+        passed[name] -= 1
+        failed = "fails on its own server" if passed[name] < 0 else ""
+        found.append([name, ", ".join(sorted(restricted)) or failed])
+    return found
+
+
+def is_valkey(source):
+    return (source / "src" / "valkey-server").exists()
+
+
+def judged(given, file, tests):
+    """Return the names of the tests that failed: those that apply, and the others."""
+    with reference(given.option) as port:
+        log = given.out / f"{file.replace('/', '-')}.log"
+        passed = run_file(given.source, file, port, log, given.patience)
+    failed = {True: [], False: []}
+    for name, why in sorted(tests, key=lambda test: not test[1]):  # in doubt, one that applies
+        passed[name] -= 1
+        if passed[name] < 0:
+            failed[not why].append(name)
+    applying = sum(not why for _, why in tests)
+    print(f"{file}: {applying - len(failed[True])} of {applying}", flush=True)
+    for name in failed[True]:
+        print(f"    failed: {name}", flush=True)
+    return failed[True], failed[False]
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("source", type=Path)
+    parser.add_argument("out", type=Path)
+    parser.add_argument("--option", action="append", default=[], help="of the node")
+    parser.add_argument("--only", action="append", help="a file of the suite")
+    parser.add_argument("--jobs", type=int, default=2, help="files at once")
+    parser.add_argument("--patience", type=int, default=600, help="seconds that a test may take")
+    parser.add_argument("--list", action="store_true", help="only list the tests")
+    given = parser.parse_args()
+    given.out.mkdir(parents=True, exist_ok=True)
+    kept = given.out / "tests.json"
+    with ThreadPoolExecutor(given.jobs) as pool:
+        files = json.loads(kept.read_text()) if kept.exists() else {}
+        missing = [file for file in given.only or files_of(given.source) if file not in files]
+        found = pool.map(lambda file: listed(given.source, file, given.out), missing)
+        files.update(zip(missing, found, strict=True))
+        kept.write_text(json.dumps(files, indent=1))
+        files = {f: t for f, t in files.items() if t and (not given.only or f in given.only)}
+        whys = Counter(why for tests in files.values() for _, why in tests)
+        applying = whys.pop("", 0)
+        print(f"{applying} tests apply; {whys.total()} do not: {dict(whys.most_common())}")
+        if given.list:
+            return 0
+        failed = list(pool.map(lambda file: judged(given, file, files[file]), files))
+    passed = applying - sum(len(names) for names, _ in failed)
+    others = whys.total() - sum(len(names) for _, names in failed)
+    print(f"{passed} of the {applying} that apply passed: {passed / max(applying, 1):.1%}")
+    print(f"{others} of the {whys.total()} others passed, too")
+    return int(passed < WANTED * applying)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
