@@ -1,10 +1,11 @@
 """The reference beside redis-server: redis-benchmark on both, alternating; and with a slow log.
 
-    python benchmarks/memorydb.py [--rounds 5] [--seconds 3]
+    python benchmarks/memorydb.py [--rounds 9] [--seconds 1] [--clients 200] [--earlier PYTHON]
 
-One node with its log's three AZs, each a real process with fsync, beside one redis-server without
-persistence, on this machine; 100-byte values, medians. Processor time is that of all
-processes of a side. Needs redis-server and redis-benchmark on PATH (Debian: redis-server,
+One node with its log's three AZs, each a real process with fsync, beside redis-server without
+persistence and with an fsync a write, and beside itself without its native front, on this machine;
+100-byte values, medians of the rounds. Processor time is that of all processes of a side.
+Needs redis-server and redis-benchmark on PATH (Debian: redis-server,
 redis-tools).
 """
 
@@ -18,10 +19,13 @@ import statistics
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.bench.servers import running
+from harness.bench.servers import Server, running
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.targets import TargetOptions
@@ -29,54 +33,86 @@ from targets.memorydb_py.target import MemoryDB
 
 KEYS = 10_000
 FIRST = 5_000  # requests that tell how many fill a measurement
-# (pipeline, test): the least share of redis-server's rate.
-BARS = {(1, "get"): 0.75, (1, "set"): 0.2, (16, "get"): 0.3, (16, "set"): 0.1}
+TESTS = (("set", 1), ("get", 1), ("set", 16), ("get", 16))  # with the length of a pipeline
 LOG_ONE_WAY_S = 0.01
 
 
-def benchmark(port: int, test: str, pipeline: int, requests: int) -> float:
+def benchmark(port: int, test: str, pipeline: int, requests: int, clients: int = 50) -> float:
     """Return requests a second."""
     done = subprocess.run(
-        ["redis-benchmark", "-p", str(port), "-c", "50", "-P", str(pipeline), "-n", str(requests),
-         "-d", "100", "-r", str(KEYS), "-t", test, "--csv"],
+        ["redis-benchmark", "-p", str(port), "-c", str(clients), "-P", str(pipeline), "-n",
+         str(requests), "-d", "100", "-r", str(KEYS), "-t", test, "--csv"],
         capture_output=True, text=True, check=True,
     )  # fmt: skip
     rows = list(csv.reader(done.stdout.splitlines()))
     return float(rows[-1][1])
 
 
+def times_s(pids: list[int]) -> list[float]:
+    """Return the user and the system time of processes so far."""
+    fields = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
+    return [sum(int(each[i]) for each in fields) / os.sysconf("SC_CLK_TCK") for i in (11, 12)]
+
+
 def cpu_s(pids: list[int]) -> float:
-    """Return the user and system time of processes so far."""
-    ticks = 0
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(times_s(pids))
 
 
-def rates(where: Path, rounds: int, seconds: float) -> None:
-    """Print the rates of both, their ratio, and the least ratio wanted."""
-    with running(("redis", "memorydb"), where) as servers:
-        sides = {s.name: (s.port, [p.pid for p in s.processes]) for s in servers}
-        print(f"{'':14}{'redis/s':>12}{'memorydb/s':>12}{'ratio':>8}{'bar':>6}"
-              f"{'redis µs/op':>14}{'memorydb µs/op':>16}")  # fmt: skip
-        for (pipeline, test), bar in BARS.items():
-            seen: dict[str, list[tuple[float, float]]] = {"redis": [], "memorydb": []}
-            counts = {}
-            for name, (port, _) in sides.items():
-                rate = benchmark(port, test, pipeline, FIRST)
-                counts[name] = int(rate * seconds)
-            for _ in range(rounds):
-                for name, (port, pids) in sides.items():
-                    before = cpu_s(pids)
-                    rate = benchmark(port, test, pipeline, counts[name])
-                    seen[name].append((rate, (cpu_s(pids) - before) / counts[name] * 1e6))
-            rate_of = {n: statistics.median(r for r, _ in s) for n, s in seen.items()}
-            cpu_of = {n: statistics.median(c for _, c in s) for n, s in seen.items()}
-            ratio = rate_of["memorydb"] / rate_of["redis"]
-            print(f"{test.upper()} -c 50 -P {pipeline:<3}{rate_of['redis']:>12,.0f}"
-                  f"{rate_of['memorydb']:>12,.0f}{ratio:>8.2f}{bar:>6}{cpu_of['redis']:>14.1f}"
-                  f"{cpu_of['memorydb']:>16.1f}")  # fmt: skip
+def measured(server: Server, load: Callable[..., float], requests: int) -> list[float]:
+    """Return the rate, and µs a request: all; user and system of the server, and of its log."""
+    *log, own = (process.pid for process in server.processes)
+    before = [*times_s([own]), *times_s(log)]
+    rate = load(server.port, requests=requests)
+    after = [*times_s([own]), *times_s(log)]
+    us = [(b - a) / requests * 1e6 for a, b in zip(before, after, strict=True)]
+    return [rate, max(sum(us), 0.01), *us]
+
+
+def sides(where: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
+    """Start the servers."""
+    found = dict(
+        zip(
+            ("redis", "memorydb"),
+            stack.enter_context(running(("redis", "memorydb"), where)),
+            strict=True,
+        )
+    )
+    (found["redis, fsync"],) = stack.enter_context(running(["redis"], where / "fsync"))
+    with found["redis, fsync"].client() as client:
+        client.config_set("appendfsync", "always", "appendonly", "yes")
+    python = running(["memorydb"], where / "python", ["native-front=0"])
+    (found["no front"],) = stack.enter_context(python)
+    if earlier is not None:
+        (found["earlier"],) = stack.enter_context(
+            running(["memorydb"], where / "earlier", python=earlier)
+        )
+    return found
+
+
+def rates(where: Path, given: argparse.Namespace) -> None:
+    """Print the rate and the processor time of each, and both as ratios to those of Redis in the
+    same round, as a machine's speed changes."""
+    with ExitStack() as stack:
+        servers = sides(where, given.earlier, stack)
+        print(f"{'':24}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
+        for test, pipeline in TESTS:
+            load = partial(benchmark, test=test, pipeline=pipeline, clients=given.clients)
+            first = {name: load(its.port, requests=FIRST) for name, its in servers.items()}
+            counts = {name: int(rate * given.seconds) + FIRST for name, rate in first.items()}
+            rounds = [
+                {name: measured(server, load, counts[name]) for name, server in servers.items()}
+                for _ in range(given.rounds)
+            ]
+            for name in servers:
+                rate, total, *us = map(
+                    statistics.median, zip(*(r[name] for r in rounds), strict=True)
+                )
+                of_rate, of_total = (
+                    statistics.median(r[name][i] / r["redis"][i] for r in rounds) for i in (0, 1)
+                )
+                parts = "".join(f"{each:>6.1f}" for each in us)
+                print(f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{of_rate:>7.2f}"
+                      f"{total:>7.1f}{of_total:>7.2f}  {parts}")  # fmt: skip
 
 
 async def timed(connection: Any, *commands: tuple[Any, ...]) -> float:
@@ -127,11 +163,13 @@ async def slow_log(where: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each measurement")
+    parser.add_argument("--rounds", type=int, default=9)
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
+    parser.add_argument("--clients", type=int, default=200)
+    parser.add_argument("--earlier", metavar="PYTHON", help="has an earlier release installed")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as where:
-        rates(Path(where), given.rounds, given.seconds)
+        rates(Path(where), given)
         asyncio.run(slow_log(Path(where)))
 
 

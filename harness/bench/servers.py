@@ -97,15 +97,20 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def running(names: Sequence[str], where: Path) -> Iterator[list[Server]]:
-    """Run servers without data, and kill them when the block ends. Raises `UsageError` and
-    `EnvironmentFailed`."""
+def running(
+    names: Sequence[str], where: Path, options: Sequence[str] = (), python: str | None = None
+) -> Iterator[list[Server]]:
+    """Run servers without data, and kill them when the block ends. `options`: of the reference's
+    node, as `name=value`. `python`: that runs the reference instead of this one. Raises
+    `UsageError` and `EnvironmentFailed`."""
     servers: list[Server] = []
     try:
         for name in names:
             folder = where / name
             folder.mkdir(parents=True)
-            server = _memorydb(folder) if name == REFERENCE else _vanilla(name, folder)
+            server = _memorydb(folder, options) if name == REFERENCE else _vanilla(name, folder)
+            if python is not None and name == REFERENCE:
+                server.commands = {n: [python, *argv[1:]] for n, argv in server.commands.items()}
             servers.append(server)
             server.start()
         for server in servers:
@@ -139,7 +144,7 @@ def _command_line(role: str, name: str, port: int, azs: Sequence[str]) -> list[s
     return [*program, "--listen", f"127.0.0.1:{port}", "--dir", name, *azs]
 
 
-def _memorydb(folder: Path) -> Server:
+def _memorydb(folder: Path, options: Sequence[str]) -> Server:
     port, *ports = free_ports(4)
     names = [f"az{i + 1}" for i in range(3)]
     addresses = [f"{name}=127.0.0.1:{p}" for name, p in zip(names, ports, strict=True)]
@@ -148,9 +153,10 @@ def _memorydb(folder: Path) -> Server:
         name: [*_command_line("az", name, p, azs), "--create"]
         for name, p in zip(names, ports, strict=True)
     }
-    lease = [word for name, ms in LEASE.items() for word in ("--option", f"{name}={ms}")]
+    options = [*(f"{name}={ms}" for name, ms in LEASE.items()), *options]
     node = _command_line("node", "n1", port, azs)
-    commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}", *lease]
+    commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}"]
+    commands["n1"] += [word for option in options for word in ("--option", option)]
     version = load("harness.targets", REFERENCE).version
     return Server(REFERENCE, version, port, folder, commands, azs)
 
