@@ -11,9 +11,9 @@
 
 #include "containers.hpp"
 #include "edn.hpp"
+#include "front.hpp"
 #include "keys.hpp"
 #include "letters.hpp"
-#include "front.hpp"
 #include "links.hpp"
 #include "load.hpp"
 #include "resp.hpp"
