@@ -155,7 +155,11 @@ GROUPS: Final = {
         DBSIZE
         FLUSHALL [ASYNC | SYNC]
         FLUSHDB [ASYNC | SYNC]
+        MEMORY|DOCTOR
         MEMORY|HELP
+        MEMORY|MALLOC-STATS
+        MEMORY|PURGE
+        MEMORY|STATS
         MEMORY|USAGE key [SAMPLES count:i]
         TIME
     """,

@@ -295,7 +295,8 @@ def test_command_docs_match_redis(port: int) -> None:
             theirs = [_bare(argument) for argument in docs[name].get("arguments", [])]
             assert ours == theirs, name
     table = {name.decode() for name, known in TABLE.items() if not known.container}
-    assert table == {name for name in synopses() if not name.startswith(("FCALL", "FUNCTION"))}
+    of_nodes = ("FCALL", "FUNCTION", "MEMORY|DOCTOR", "MEMORY|MALLOC", "MEMORY|PURGE", "MEMORY|STA")
+    assert table == {name for name in synopses() if not name.startswith(of_nodes)}
 
 
 def test_command_info_matches_redis(port: int) -> None:
