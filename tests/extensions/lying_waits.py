@@ -161,9 +161,9 @@ def copies_forget_times_to_live(patch: Patch) -> None:
 def wait_forgets_what_is_not_committed(patch: Patch) -> None:
     right = Waits.add
 
-    def add(self: Waits, session: Connection, wanted: int, timeout_ms: int) -> None:
+    def add(self: Waits, session: Connection, *rest) -> None:
         session.written = min(session.written, self._log.committed)
-        right(self, session, wanted, timeout_ms)
+        right(self, session, *rest)
 
     patch.setattr(Waits, "add", add)
 

@@ -95,8 +95,9 @@ def test_a_server_that_breaks_a_rule_of_transactions_is_found(
     claim: str,
 ) -> None:  # fmt: skip
     monkeypatch.setattr(owner, method, broken(getattr(owner, method)))
-    results = run(tmp_path, "rw-register")
-    assert results.claims[claim].valid is False, results.why
+    # One run in four of this length notices a key that is not watched.
+    runs = (run(tmp_path / str(seed), "rw-register", seed) for seed in range(1, 21))
+    assert any(results.claims[claim].valid is False for results in runs)
 
 
 class Mixed(Executed):
