@@ -61,9 +61,12 @@ def no_audience(sharded: bool, channel: bytes) -> int:
 class Caller(Protocol):
     """A server, as a script uses it that a client of it has called."""
 
-    def call(self, command: Command, run: Callable[[Command], Any], *, one_slot: bool) -> Any:
+    def call(
+        self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
+    ) -> Any:
         """Return the reply to a command of the script: what `run` returns for it, unless the server
-        refuses it, or executes it itself. `one_slot`: all keys of the script must be of one."""
+        refuses it, or executes it itself. `one_slot`: all keys of the script must be of one.
+        `may_grow`: a lack of memory does not stop it."""
         ...
 
     def may(self, command: Command) -> bool:

@@ -151,7 +151,8 @@ class Run:
                 reply = self._execute(words)
             else:
                 one_slot = flags is not None and b"allow-cross-slot-keys" not in flags
-                reply = self._caller.call(words, self._execute, one_slot=one_slot)
+                grows = self._wrote or b"allow-oom" in (flags or ())
+                reply = self._caller.call(words, self._execute, one_slot=one_slot, may_grow=grows)
         except Error as e:
             reply = e
         if isinstance(reply, Error) and call.version.since(valkey=(8, 0)):

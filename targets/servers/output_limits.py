@@ -51,7 +51,7 @@ def output_limits(text: str, others: str = DEFAULT) -> Mapping[str, OutputLimit]
                              "or pubsub")  # fmt: skip
         if not seconds.isdecimal() or len(seconds) > 9:
             raise ValueError(f"'{printable(seconds.encode())}' is not a number of seconds")
-        limits[name] = OutputLimit(_size(hard), _size(soft), int(seconds))
+        limits[name] = OutputLimit(size_of(hard), size_of(soft), int(seconds))
     return limits
 
 
@@ -60,7 +60,8 @@ def shown(limits: Mapping[str, OutputLimit]) -> str:
     return " ".join(f"{name} {' '.join(map(str, limits[name]))}" for name in CLASSES)
 
 
-def _size(word: str) -> int:
+def size_of(word: str) -> int:
+    """Return a number of bytes, as Redis' configuration gives it."""
     found = _SIZE.fullmatch(word)
     if found is None or found[2] not in _UNITS:
         raise ValueError(f"'{printable(word.encode())}' is not a number of bytes, such as 256mb")

@@ -21,6 +21,7 @@ from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.channels import refused_to_listener
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.lease import LONG_WORK
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
@@ -33,6 +34,7 @@ LOADING = Error("LOADING MemoryDB is loading the dataset in memory")
 CROSSSLOT = Error("CROSSSLOT Keys in request don't hash to the same slot")
 READONLY = Error("READONLY You can't write against a read only replica.")
 TRYAGAIN = Error("TRYAGAIN Too much is waiting for the transaction log")
+OOM = Error("OOM command not allowed when used memory > 'maxmemory'.")
 NOAUTH = Error("NOAUTH Authentication required.")
 KNOWS_FUNCTIONS = 4  # the first engine version that does
 TOO_OLD = Error(f"ERR functions need engine-version {KNOWS_FUNCTIONS}: upgrade this node")
@@ -45,6 +47,7 @@ class Admitting(Protocol):
     """A node, as `Admission` uses it. `parked`: the number of replies that wait for the log;
     `own`: the node's own commands, of all in `table`."""
 
+    context: NodeContext
     engine: Engine
     settings: Settings
     shard: Shard
@@ -154,7 +157,14 @@ class Admission:
         )
         if error is None and spec.write and spec.name.startswith("FUNCTION|"):
             error = TOO_OLD if self._node.settings.engine_version < KNOWS_FUNCTIONS else None
+        error = error or self.out_of_memory(spec)
         return error or (refused_to_listener(spec.name) if session.listens_only else None)
+
+    def out_of_memory(self, spec: CommandSpec[Any]) -> Error | None:
+        """Return OOM for a command that may take more memory, while a primary has too much."""
+        most = self._node.settings.maxmemory
+        grows = most and self.serving and "denyoom" in spec.flags
+        return OOM if grows and self._node.context.usage().memory > most else None
 
     def refuse(
         self, session: Connection, command: Command, error: Error, reply: Error | None = None

@@ -150,7 +150,8 @@ class Node:
     @property
     def ordinary(self) -> bool:
         """Whether nothing has to be done about a command but to execute it."""
-        return not (self.activity.monitors or self.pauses.timer or self._notes_reads)
+        watched = self.activity.monitors or self.pauses.timer or self._notes_reads
+        return not (watched or self.settings.maxmemory)
 
     def _authority(self) -> Hashable:
         shard = self.shard

@@ -30,6 +30,7 @@ from targets.engine.resp import OK, Command, Error, Map
 from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.activity import Activity
+from targets.memorydb_py.node.admission import Admission
 from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings
@@ -63,6 +64,7 @@ class Scripting(Protocol):
     table: Mapping[bytes, CommandSpec[Any]]
     own: Mapping[bytes, CommandSpec[Any]]
     guard: Guard
+    admission: Admission
     activity: Activity
     caches: Caches
     statistics: Statistics
@@ -102,12 +104,15 @@ class Running:
             raise Error(f"ERR Invalid command passed to {name}.acl_check_cmd()")
         return spec.fits(command) and self._session.user.denial(spec, command) is None
 
-    def call(self, command: Command, run: Callable[[Command], Any], *, one_slot: bool) -> Any:
+    def call(
+        self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
+    ) -> Any:
         node, session = self._node, self._session
         spec = find(node.table, command)
         if spec is None:
             return run(command)
         error = self._refusal(command, spec, one_slot=one_slot)
+        error = error or (None if may_grow else node.admission.out_of_memory(spec))
         if error is not None:
             node.statistics.by_name[spec.name].rejected += 1
             return error

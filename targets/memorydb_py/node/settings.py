@@ -9,7 +9,7 @@ from dataclasses import dataclass, fields
 from targets.engine.version import REFERENCE, Version
 from targets.memorydb_py.node.notifications import normalized
 from targets.servers.options import option
-from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits
+from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits, size_of
 
 ENGINE_VERSION = 4  # to be raised when effects change so that older nodes can't apply them
 VERSIONS = {"redis-7.0": REFERENCE, "valkey-8.0": Version("valkey", (8, 0))}
@@ -40,6 +40,7 @@ class Settings:
     )
     answers_as: str = option("redis-7.0", f"whose replies it gives: {' or '.join(VERSIONS)}")
     native_front: int = option(1, "0: a real process reads and answers its clients in Python alone")
+    maxmemory: int = option(0, "bytes of the process above which writes get OOM, 0: any number")
     timeout: int = option(0, "seconds after which an idle client is disconnected, 0: never")
     busy_reply_threshold: int = option(5000, "after how many ms of a script clients get BUSY")
     script_limit_ms: int = option(60_000, "after how long a script is ended and undone, in ms")
@@ -119,6 +120,11 @@ _BOUNDS = {
 
 
 def _number(name: str, text: str) -> int:
+    if name == "maxmemory":
+        try:
+            return size_of(text.lower())
+        except ValueError as e:
+            raise ValueError(f"maxmemory: {e}") from e
     least, most = _BOUNDS.get(name, (1, 2**40))
     if not text.removeprefix("-").isdecimal() or len(text) > 20 or not least <= int(text) <= most:
         raise ValueError(f"{name}={text}: give a whole number between {least} and {most}")

@@ -144,6 +144,22 @@ def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(res
         assert writer.line() == b""
 
 
+def test_above_maxmemory_nothing_grows_but_a_script_that_has_begun_to_write(resting, tmp_path):
+    with node(tmp_path) as server:
+        (client,) = resting(server, 1)
+        store = "return redis.call('SET', 'a', 2)"
+        client.call("SET", "a", "1")
+        client.call("CONFIG", "SET", "maxmemory", "1mb")
+        for command in (("SET", "a", "2"), ("APPEND", "a", "2"), ("EVAL", store, "0")):
+            assert client.call(*command).startswith(b"-OOM")
+        assert client.call("GET", "a") == b"$1\r\n1\r\n"
+        assert client.call("EVAL", f"redis.call('DEL', 'a') {store}", "0") == b"+OK\r\n"
+        assert client.call("EVAL", f"#!lua flags=allow-oom\n{store}", "0") == b"+OK\r\n"
+        assert client.call("DEL", "a") == b":1\r\n"
+        client.call("CONFIG", "SET", "maxmemory", "100GB")
+        assert client.call("SET", "a", "3") == b"+OK\r\n"
+
+
 def test_the_front_heeds_users_pauses_monitors_and_scripts(resting, tmp_path):
     with node(tmp_path, "busy-reply-threshold=50") as server:
         operator, client, monitor = resting(server, 3)

@@ -24,11 +24,11 @@ _FLAGS = "admin noscript loading stale"
 CHANGEABLE = (
     "max-waiting", "max-record-bytes", "requirepass", LIMITS, EVENTS, "busy-reply-threshold",
     "script-limit-ms", "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold",
-    "tracking-table-max-keys", "timeout",
+    "tracking-table-max-keys", "timeout", "maxmemory",
 )  # fmt: skip
 # Parameters of Redis that clients and tools query, with the values that hold here.
 FIXED = {
-    "cluster-enabled": "yes", "databases": "1", "hll-sparse-max-bytes": "3000", "maxmemory": "0",
+    "cluster-enabled": "yes", "databases": "1", "hll-sparse-max-bytes": "3000",
     "maxmemory-policy": "noeviction", "min-replicas-to-write": "0",
     "proto-max-bulk-len": "536870912", "replica-read-only": "yes",
 }  # fmt: skip

@@ -90,7 +90,7 @@ def _memory(node: Node) -> dict[str, Any]:
         "number_of_libraries": libraries,
         "mem_allocator": "python",
         "lazyfree_pending_objects": 0,
-        "maxmemory": 0,
+        "maxmemory": node.settings.maxmemory,
         "maxmemory_policy": "noeviction",
     }
 

@@ -142,8 +142,8 @@ def test_help_lists_every_subcommand() -> None:
             for part in parts:
                 wanted = part.split("|")[1].upper()
                 assert any(line.split(" ")[0] == wanted for line in lines), (name, part)
-        assert (
-            await talk.ask("COMMAND COUNT") == len(entries) == len(await talk.ask("COMMAND LIST"))
-        )
+        assert await talk.ask("COMMAND COUNT") == len(entries)
+        subcommands = sum(map(len, containers.values()))
+        assert len(await talk.ask("COMMAND LIST")) == len(entries) + subcommands
 
     Shards(94, nodes=1).run(scenario)
