@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Annotated
 
@@ -24,6 +25,7 @@ from harness.targets import HasLog, Target
 
 DAMAGES = (CanDamage, "can't damage files")
 PLACES = 1 << 20
+OBSOLETE = re.compile(r"(\S+) is obsolete")  # a file that a start has removed unread, in its log
 
 
 class DamageArguments(WipeArguments):
@@ -82,8 +84,11 @@ class Damaged(Wiped):
     logs: LaterLogs
 
     async def heal(self) -> Effect:
-        """Restart the process, and see whether it says that its data was damaged."""
+        """Restart the process, and see whether it says that its data was damaged. A file that it
+        was about to remove when it was killed is no data."""
         effect = await super().heal()
         log = (await self.logs.read()).get(self._process, "")
+        if any(self.did["file"].endswith(name) for name in OBSOLETE.findall(log)):
+            return Effect(effective=False, measured=effect.measured)
         noticed = any(text in log for text in self._system.target.damage)
         return Effect(effect.effective, {**effect.measured, "noticed": noticed})

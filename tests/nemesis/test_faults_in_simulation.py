@@ -12,6 +12,7 @@ from harness.history.record import Plan, PlannedFault
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from targets.memorydb_py.log import store
+from targets.memorydb_py.log.storage import segments
 
 
 def run(folder: Path, nemesis: str, nodes: int = 3, **options: str) -> Judged:
@@ -87,6 +88,17 @@ def test_damage_that_a_process_does_not_tell_is_a_violation(
     claim = run(tmp_path, "damage").results.claims["damage"]
     assert claim.valid is False
     assert "did not notice" in claim.why
+
+
+def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
+    async def stay(self, names):
+        """As when the process is killed before it has removed them."""
+
+    monkeypatch.setattr(segments.Segments, "remove", stay)
+    judged = run(tmp_path, "damage")
+    assert judged.results.claims["damage"].valid is not False
+    effects = [e.what for _, e in judged.recorded.events.faults() if e is not None]
+    assert any("readmitted_ms" in e.effect and not e.effective for e in effects)
 
 
 def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:

@@ -105,7 +105,8 @@ class Store:
         for name in found:
             generation, first = named(name)
             if generation != base.generation or first <= base.index:
-                self._disk.remove(name)  # obsolete: from before the base
+                self._disk.remove(name)
+                self._host.log(f"log: {name} is obsolete: it is from before the base")
             else:
                 segments.append(name)
         for number, name in enumerate(segments):
