@@ -10,6 +10,7 @@ from harness import campaign
 from harness.campaign import Judged
 from harness.history.record import Plan, PlannedFault
 from harness.results import Run, plan_run
+from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
 from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
@@ -94,11 +95,20 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     async def stay(self, names):
         """As when the process is killed before it has removed them."""
 
+    def oldest(disk):
+        name = min(n for n in disk.names() if "segment" in n and "damaged" not in n)
+        return name, disk.size(name)
+
     monkeypatch.setattr(segments.Segments, "remove", stay)
-    judged = run(tmp_path, "damage")
-    assert judged.results.claims["damage"].valid is not False
-    effects = [e.what for _, e in judged.recorded.events.faults() if e is not None]
-    assert any("readmitted_ms" in e.effect and not e.effective for e in effects)
+    monkeypatch.setattr(SimulatedDisk, "largest", oldest)
+    spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
+                options={"snapshots": "60"})  # fmt: skip
+    late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
+    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
+    judged = campaign.judge(Run(tmp_path / "run"))
+    assert judged.results.claims["damage"].valid is True
+    ((_, healed),) = judged.recorded.events.faults()
+    assert not healed.what.effective
 
 
 def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:
