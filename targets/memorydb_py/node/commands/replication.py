@@ -50,6 +50,9 @@ def _role(node: Node, session: Connection, command: Command) -> None:
         replicas = tuple((nodes.get(name), n) for name, n in sorted(node.waits.positions.items()))
         session.reply([b"master", node.shard.progress.n, _described(replicas)])
         return
+    # The next command would wait for a late renewal, and then be executed by a "replica".
+    if session.diverted is None and node.admission.waits_for_renewal(session, command):
+        return
     shard, election = node.shard, node.shard.election
     host, port = _where(node.cluster.addresses.get(election.leader or ""))
     link = b"connected" if shard.follower.ready and election.knows_leader else b"connect"

@@ -220,6 +220,22 @@ def test_a_command_waits_for_a_renewal_that_is_late(renewed: bool) -> None:
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
 
 
+@pytest.mark.parametrize(("renewed", "role"), [(True, b"master"), (False, b"slave")])
+def test_a_primary_whose_renewal_is_late_does_not_call_itself_a_replica(renewed, role):
+    async def scenario(shards):
+        primary = await shards.primary()
+        talk = await shards.connect(primary)
+        shards.hold(primary)
+        await asyncio.sleep(0.31)
+        assert await talk.ask("ROLE", within=0.03) is QUIET
+        if renewed:
+            shards.release()
+        assert (await talk.reply(1.5))[0] == role
+        shards.release()
+
+    Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
+
+
 def test_around_the_edge_of_a_lease_nothing_is_stale() -> None:
     """After pauses of random length, no reply is older than the last write acknowledged before its
     request."""
