@@ -106,7 +106,8 @@ def _of_type(word: bytes) -> Filter:
 
 def _described(node: Node, session: Connection, executing: Command) -> str:
     in_buffer = executing and not node.settings.version.since(valkey=(8, 0))
-    flags = "O" * (session.number in node.activity.monitors) + "b" * session.blocked
+    # Not `session.blocked`: a command that has not begun has no place among those that wait.
+    flags = "O" * (session.number in node.activity.monitors) + "b" * node.blocking.waits(session)
     return (
         session.described(node.host.spent_ns(), flags, len(pack(executing)) if in_buffer else 0)
         + "\n"

@@ -86,6 +86,18 @@ def test_a_pause_holds_writes_in_their_order_and_costs_no_lease():
     Shards(5, options=SHORT).run(scenario)
 
 
+def test_a_client_is_listed_as_blocked_only_when_its_command_has_begun():
+    async def scenario(shards):
+        operator, talk = await shards.to_primary(), await shards.to_primary()
+        await operator.ask("CLIENT PAUSE 300 WRITE")
+        talk.send("BLPOP jobs 0")
+        for flagged in (False, True):
+            assert await talk.reply(0.2) is QUIET
+            assert (b"flags=b" in await operator.ask("CLIENT LIST")) == flagged
+
+    Shards(7, nodes=1, options=LONG).run(scenario)
+
+
 def test_only_idle_clients_time_out():
     async def scenario(shards):
         idle, blocked, listener, busy = [await shards.to_primary() for _ in range(4)]
