@@ -40,7 +40,7 @@ def outcomes(given, file, server, name):
         subprocess.run(
             [given.python, "-c", PLAIN, file, f"--redis-url=redis://127.0.0.1:{port}/0",
              "--redis-cluster-nodes=1", "-m", "not onlycluster and not redismod and not replica",
-             "-p", "no:cacheprovider", "--timeout=20", "--tb=short", f"--junitxml={report}"],
+             "-p", "no:cacheprovider", "--timeout=20", "--tb=native", f"--junitxml={report}"],
             cwd=given.source, stdout=log, stderr=log, check=False,
         )  # fmt: skip
     return {
