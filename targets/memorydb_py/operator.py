@@ -63,8 +63,11 @@ class OperatorCommands:
                 raise EnvironmentFailed("no node is the primary")
             await asyncio.sleep(0.01)
             await self.shards.ask()
+        nobody = {"old": old, "new": None, "new_offset": None, "old_offset": None}
         if node == old:  # it has become the primary meanwhile
-            node = next(n for n in roles.nodes if n != old)
+            node = next((n for n in roles.nodes if n != old), old)
+        if node == old:  # and is alone in its shard
+            return nobody
         host, port = await self.deployment.known_as(node, old)
         await self.control.ask(old, "FAILOVER", "TO", host, port)
         stopped = False
@@ -77,7 +80,7 @@ class OperatorCommands:
             await asyncio.sleep(0.01)
         if not stopped:
             raise EnvironmentFailed(f"{old} did not hand over to {node}")
-        return {"old": old, "new": None, "new_offset": None, "old_offset": None}
+        return nobody
 
     async def repoint(self, nodes: Sequence[str]) -> list[str]:
         """Do nothing: nodes learn from the log which one is it."""
