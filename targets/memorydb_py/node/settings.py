@@ -54,7 +54,7 @@ class Settings:
 
     @property
     def version(self) -> Version:
-        """Of the server whose replies it gives."""
+        """The version of Redis or Valkey that `answers_as` names."""
         return VERSIONS[self.answers_as]
 
     def backoff_of(self, lease_ms: int) -> int:
