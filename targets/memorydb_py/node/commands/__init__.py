@@ -1,8 +1,8 @@
 """The node's own commands, in addition to the engine's.
 
 `connection` has AUTH, HELLO and other commands of a connection, `transactions` MULTI and WATCH,
-`replication` WAIT, ROLE and FAILOVER, `observation` SLOWLOG, LATENCY and MONITOR, `server` MEMORY
-and small ones; the other modules are named after their commands.
+`replication` WAIT, ROLE and FAILOVER, `observation` SLOWLOG, LATENCY and MONITOR, `server` small
+ones; the other modules are named after their commands.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from targets.memorydb_py.node.commands import (
     connection,
     debugging,
     information,
+    memory,
     migration,
     observation,
     replication,
@@ -45,6 +46,7 @@ _MODULES = (
     subscriptions,
     acl,
     observation,
+    memory,
     server,
     tracking,
 )
