@@ -120,6 +120,8 @@ class Call(Outcome):
                 return None if self.context.mask else state.values.get(key)
             self._drop(key)
             self.effects.append((b"DEL", key))
+            if self.context.expired is not None:
+                self.context.expired()
         return state.values.get(key)
 
     def look(self, key: bytes, kind: type) -> Any:

@@ -93,13 +93,15 @@ class Context:
     script or a transaction may still write, None for no limit; the engine subtracts from it.
     `audience`: returns the number of subscribers of (sharded, channel). `local`: returns whether a
     script may access a key, which may be stored elsewhere; None: it may access all.
-    `caller`: of a script; None: it may use all commands of the engine.
+    `caller`: of a script; None: it may use all commands of the engine. `expired`: is called for
+    each key that is deleted as it has expired.
     """
 
     __slots__ = (
         "audience",
         "caller",
         "deny",
+        "expired",
         "local",
         "mask",
         "may_block",
@@ -130,6 +132,7 @@ class Context:
         self.audience = audience
         self.local: Callable[[bytes], bool] | None = None
         self.caller: Caller | None = None
+        self.expired: Callable[[], None] | None = None
 
 
 class Outcome:

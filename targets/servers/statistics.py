@@ -55,6 +55,9 @@ class Statistics:
         if word in self.errors or len(self.errors) < ERRORS_MAX:
             self.errors[word] = self.errors.get(word, 0) + 1
 
+    def count_expired(self) -> None:
+        self.expired += 1
+
     def tick(self, now: float) -> None:
         """Take a sample at a time of the loop's clock, in seconds."""
         self._samples.append((now, self.commands))

@@ -78,6 +78,7 @@ class Execution:
         self._circumstances = Context(
             0, node.host.rng, READONLY, mask=False, audience=node.channels.audience
         )
+        self._circumstances.expired = node.statistics.count_expired
 
     def now(
         self, *, may_block: bool = False, resumed: bool = False, room: int | None = None

@@ -131,6 +131,7 @@ class Expiry:
         if not keys:
             return
         node.host.charge(len(keys))
+        before = node.statistics.expired
         outcome = yield node.engine.execute((b"EXISTS", *keys), node.execution.now())
         if node.shard.progress.generation != generation:
             return
@@ -138,7 +139,7 @@ class Expiry:
             sometimes("more keys expired at once than an entry takes")
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")
-        node.statistics.expired += len(outcome.writes)
+        node.statistics.expired = before + len(outcome.writes)  # another engine may not tell
         outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
         node.execution.settle(None, outcome)
         yield from node.blocking.serve_all()  # a group's stream may have expired

@@ -86,6 +86,20 @@ def test_a_pause_holds_writes_in_their_order_and_costs_no_lease():
     Shards(5, options=SHORT).run(scenario)
 
 
+def test_a_key_that_expires_during_a_pause_is_deleted_and_counted_only_when_it_is_read():
+    async def scenario(shards):
+        talk = await shards.to_primary()
+        await talk.asks("SET {t}a 1 PX 100", "SET {t}b 1 PX 100", "CLIENT PAUSE 9000 WRITE")
+        await asyncio.sleep(0.5)
+        assert await talk.asks("DBSIZE", "GET {t}a", "DBSIZE") == [2, None, 1]
+        assert b"expired_keys:1\r" in await talk.ask("INFO stats")
+        await talk.ask("CLIENT UNPAUSE")
+        await asyncio.sleep(0.1)
+        assert b"expired_keys:2\r" in await talk.ask("INFO stats")
+
+    Shards(8, nodes=1, options=LONG).run(scenario)
+
+
 def test_a_client_is_listed_as_blocked_only_when_its_command_has_begun():
     async def scenario(shards):
         operator, talk = await shards.to_primary(), await shards.to_primary()
