@@ -5,7 +5,12 @@ namespace nb = nanobind;
 void bind_front([[maybe_unused]] nb::module_& m) {
 #ifdef HARNESS_EPOLL
   using harness::Front;
-  nb::class_<Front>(m, "Front")
+  traverseproc traverse = [](PyObject* self, visitproc visit, void* arg) {
+    Py_VISIT(Py_TYPE(self));
+    return nb::inst_ready(self) ? nb::inst_ptr<Front>(self)->traverse(visit, arg) : 0;
+  };
+  static PyType_Slot slots[] = {{Py_tp_traverse, reinterpret_cast<void*>(traverse)}, {0, nullptr}};
+  nb::class_<Front>(m, "Front", nb::type_slots(slots))
       .def(nb::init<nb::dict, nb::dict, nb::dict>())
       .def("fileno", &Front::fileno)
       .def("add", &Front::add)
@@ -19,6 +24,7 @@ void bind_front([[maybe_unused]] nb::module_& m) {
       .def("release", &Front::release)
       .def("recall", &Front::recall)
       .def("held", &Front::held)
+      .def("held_bytes", &Front::held_bytes)
       .def("poll", &Front::poll)
       .def("counts", &Front::counts);
 #endif

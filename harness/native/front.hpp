@@ -98,6 +98,17 @@ class Front {
 
   size_t held() const { return holding_.size(); }
 
+  size_t held_bytes(int fd) const {
+    const Client& client = clients_.at(fd);
+    return client.held.is_valid() ? text(client.held.ptr()).size() : 0;
+  }
+
+  // Shows the owners to Python's collector of cycles: they refer to the front.
+  int traverse(visitproc visit, void* arg) const {
+    for (const auto& [fd, client] : clients_) Py_VISIT(client.owner.ptr());
+    return 0;
+  }
+
   // Reads what has come, and sends what was kept. `may_answer`: is asked after the reading whether
   // requests may be answered without a look at their connections.
   //

@@ -135,10 +135,12 @@ class Transport(asyncio.Transport):
         session.front, session.socket = self, self._fd
 
     def hear(self, news: bytes | Command | list[Command] | bool) -> None:
-        """Pass on what the core has found, see its `poll`."""
+        """Pass on what the core has found, see its `poll`. That ends the rest, which the session
+        may have begun again since, not knowing of the news."""
         if self._closed:
             return
         try:
+            self.rest(0)
             self.recall()
             if isinstance(news, bool):
                 (self._sent if news else self.abort)()
@@ -176,6 +178,9 @@ class Transport(asyncio.Transport):
         held = None if self._closed else self._core.recall(self._fd)
         if held is not None:
             self._session.send(*held)
+
+    def held_bytes(self) -> int:
+        return 0 if self._closed else self._core.held_bytes(self._fd)
 
     def last_get_ns(self) -> int:
         return 0 if self._closed else self._core.last_get_ns(self._fd)

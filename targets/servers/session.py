@@ -70,6 +70,8 @@ class Native(Protocol):
 
     def recall(self) -> None: ...
 
+    def held_bytes(self) -> int: ...
+
     def last_get_ns(self) -> int: ...
 
     def hear(self, news: Any) -> None: ...
@@ -168,7 +170,6 @@ class Session(asyncio.Protocol):
         if not self.closing:
             self.largest = max(self.largest, most_bytes)
             self._todo += commands
-            self.check_rest()
             self.go_on()
 
     @property
@@ -200,7 +201,8 @@ class Session(asyncio.Protocol):
     @property
     def unsent_bytes(self) -> int:
         """The bytes of replies that are not handed to the system, or wait for a commit."""
-        return self.transport.get_write_buffer_size() + self._parked_bytes + self.out_bytes
+        held = 0 if self.front is None else self.front.held_bytes()
+        return self.transport.get_write_buffer_size() + self._parked_bytes + self.out_bytes + held
 
     @property
     def full(self) -> bool:
@@ -346,8 +348,8 @@ class Session(asyncio.Protocol):
 
     @property
     def parked(self) -> int:
-        """The number of replies that wait for their positions."""
-        return len(self._parked)
+        """The number of replies that wait for their positions, here or in the front."""
+        return len(self._parked) + (self.front is not None and self.front.held_bytes() > 0)
 
     @property
     def postponed(self) -> bool:

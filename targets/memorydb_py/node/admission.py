@@ -44,8 +44,7 @@ BYTES_AN_ELEMENT = 100  # of such a request
 
 
 class Admitting(Protocol):
-    """A node, as `Admission` uses it. `parked`: the number of replies that wait for the log;
-    `own`: the node's own commands, of all in `table`."""
+    """A node, as `Admission` uses it. `own`: the node's own commands, of all in `table`."""
 
     context: NodeContext
     engine: Engine
@@ -57,7 +56,8 @@ class Admitting(Protocol):
     own: Mapping[bytes, CommandSpec[Any]]
     guard: Guard
     statistics: Statistics
-    parked: int
+
+    def waiting_replies(self) -> int: ...
 
 
 class Admission:
@@ -121,7 +121,8 @@ class Admission:
         """Return whether so many plain commands may be executed now, also as one entry. `size`: the
         bytes of each, at most."""
         settings = self._node.settings
-        room = max(self._node.parked, self._tracker.waiting) + count <= settings.max_waiting
+        waiting = max(self._node.waiting_replies(), self._tracker.waiting)
+        room = waiting + count <= settings.max_waiting
         return room and count * size <= settings.max_record_bytes and not self._appends.is_full
 
     def admits_transaction(self, session: Connection) -> bool:
@@ -219,7 +220,7 @@ class Admission:
     def overloaded(self) -> Error | None:
         """Return TRYAGAIN while `max_waiting` replies or uncommitted entries wait for the log."""
         most = self._node.settings.max_waiting
-        if self.serving and (self._node.parked >= most or self._tracker.waiting >= most):
+        if self.serving and (self._node.waiting_replies() >= most or self._tracker.waiting >= most):
             sometimes("a command was refused, as too much waited for the log")
             return TRYAGAIN
         return None

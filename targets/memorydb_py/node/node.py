@@ -153,6 +153,10 @@ class Node:
         watched = self.activity.monitors or self.pauses.timer or self._notes_reads
         return not (watched or self.settings.maxmemory)
 
+    def waiting_replies(self) -> int:
+        """Return the number of replies that wait for the log."""
+        return self.parked if self.front is None else self.parked + self.front.core.held()
+
     def _authority(self) -> Hashable:
         shard = self.shard
         slots = tuple(shard.slots.ranges), tuple(self.routing.frozen)

@@ -27,7 +27,7 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.servers.front import AVAILABLE, REQUEST_BYTES, Front, Replies
 from targets.servers.later import Lane
-from targets.servers.session import Native
+from targets.servers.session import UNCOUNTED_BYTES, Native
 from targets.servers.statistics import Statistics
 
 Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a bare SET
@@ -115,7 +115,7 @@ class Shortcut:
                 node.execution.count_hits(outcome)
             position = node.execution.settle(session, outcome)
             if not session.closing:  # as it may be by an invalidation that it does not read
-                replies.hold(session.socket, encode(reply, session.protocol), position)
+                _answer(session, encode(reply, session.protocol), position, replies)
             if node.blocking.ready:
                 node.blocking.serve()
 
@@ -134,6 +134,15 @@ class Shortcut:
                 hold(session.socket, b"+OK\r\n", position)
         if node.blocking.ready:
             node.blocking.serve()
+
+
+def _answer(session: Connection, reply: bytes, position: int, replies: Replies) -> None:
+    """Let the front hold a small reply; a bigger one counts for the limits of its session."""
+    if len(reply) <= UNCOUNTED_BYTES:
+        replies.hold(session.socket, reply, position)
+    else:
+        session.send(reply, position)
+        session.check_rest()
 
 
 def _front(session: Connection) -> Native:

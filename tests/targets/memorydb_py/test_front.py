@@ -144,6 +144,42 @@ def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(res
         assert writer.line() == b""
 
 
+def test_a_reply_that_the_front_holds_counts_like_any_other(resting, tmp_path):
+    with node(tmp_path, "max-waiting=3", "timeout=1") as server:
+        *waiting, late = resting(server, 4)
+        for az in server.processes[:3]:
+            az.send_signal(signal.SIGSTOP)
+        for each, command in zip(waiting, ("SET a 1", "GET a", "STRLEN a"), strict=True):
+            each.send(*command.split())
+            time.sleep(0.05)
+        assert late.call("GET", "a").startswith(b"-TRYAGAIN")
+        assert late.call("CLIENT", "LIST").count(b"parked=1") == 3
+        assert late.line() == b""  # it alone is idle
+        for az in server.processes[:3]:
+            az.send_signal(signal.SIGCONT)
+        assert [each.read() for each in waiting] == [b"+OK\r\n", b"$1\r\n1\r\n", b":1\r\n"]
+
+
+def test_one_reply_beyond_the_limit_of_a_client_ends_its_connection(resting, tmp_path):
+    with node(tmp_path) as server:
+        operator, slow = resting(server, 2)
+        operator.call("SETRANGE", "a", "20000000", "v")
+        operator.call("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
+        slow.send("GET", "a")
+        deadline = time.monotonic() + 10
+        while b"connected_clients:1\r" not in operator.call("INFO", "clients"):
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+
+
+def test_a_node_with_clients_ends_without_a_word_of_the_core(resting, tmp_path):
+    with node(tmp_path) as server:
+        resting(server, 2)
+        server.processes[-1].terminate()
+        assert server.processes[-1].wait(20) == 0
+        assert "nanobind" not in (server.folder / "n1.log").read_text()
+
+
 def test_above_maxmemory_nothing_grows_but_a_script_that_has_begun_to_write(resting, tmp_path):
     with node(tmp_path) as server:
         (client,) = resting(server, 1)

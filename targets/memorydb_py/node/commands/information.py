@@ -65,7 +65,7 @@ def _clients(node: Node) -> dict[str, Any]:
         "total_watched_keys": len(node.transactions.watchers),
         "total_blocking_keys": len(node.blocking.by_key),
         "total_blocking_keys_on_nokey": sum(_in_groups(node, key) for key in node.blocking.by_key),
-        "parked_replies": node.parked + (node.front.core.held() if node.front else 0),
+        "parked_replies": node.waiting_replies(),
     }
 
 

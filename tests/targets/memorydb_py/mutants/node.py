@@ -100,13 +100,13 @@ MUTANTS = {
     ),
     "stalls": Mutant(
         "Admission.overloaded",
-        "self._node.parked >= most or self._tracker.waiting >= most",
-        "self._node.parked",
+        "self._node.waiting_replies() >= most or self._tracker.waiting >= most",
+        "self._node.waiting_replies()",
         f"{WRITES}::test_other_work",
     ),
     "unbounded": Mutant(
         "Admission.overloaded",
-        "self.serving and (self._node.parked >= most or self._tracker.waiting >= most)",
+        "self.serving and (self._node.waiting_replies() >= most or self._tracker.waiting >= most)",
         "False",
         f"{WRITES}::test_what_waits_is_bounded",
     ),
