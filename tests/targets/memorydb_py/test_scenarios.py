@@ -55,6 +55,23 @@ def played(
     return campaign.judge(run)
 
 
+def test_a_hand_over_to_the_only_node_of_a_shard_does_nothing(tmp_path: Path) -> None:
+    """The nemesis may aim at a node just before it becomes the primary."""
+    env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path, seed=1))
+    target = MemoryDB(env, TargetOptions())
+
+    async def scenario() -> None:
+        await env.open()
+        await target.start()
+        did = await target.promote("n1")
+        assert (did["old"], did["new"]) == ("n1", None)
+        assert await target.control.ask("n1", "INCR", "a") == 1
+        await target.close()
+        await env.close()
+
+    env.run(scenario())
+
+
 # --- a hand-over requested of a paused primary
 
 
