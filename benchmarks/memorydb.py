@@ -17,6 +17,7 @@ import csv
 import os
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -66,6 +67,10 @@ def measured(server: Server, load: Callable[..., float], requests: int) -> list[
     after = [*times_s([own]), *times_s(log)]
     us = [(b - a) / requests * 1e6 for a, b in zip(before, after, strict=True)]
     return [rate, max(sum(us), 0.01), *us]
+
+
+def has_uvloop(python: str) -> bool:
+    return not subprocess.run([python, "-c", "import uvloop"], capture_output=True).returncode
 
 
 def sides(where: Path, earlier: str | None, stack: ExitStack) -> dict[str, Server]:
@@ -168,6 +173,8 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=200)
     parser.add_argument("--earlier", metavar="PYTHON", help="has an earlier release installed")
     given = parser.parse_args()
+    if given.earlier is not None and has_uvloop(given.earlier) != has_uvloop(sys.executable):
+        sys.exit(f"--earlier {given.earlier}: install uvloop in both Pythons, or in neither")
     with tempfile.TemporaryDirectory() as where:
         rates(Path(where), given)
         asyncio.run(slow_log(Path(where)))
