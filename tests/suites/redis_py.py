@@ -3,11 +3,12 @@
     python -m tests.suites.redis_py SOURCE OUT [--python PROGRAM] [--only tests/test_lock.py]
 
 SOURCE is a checkout of redis-py; PROGRAM has what its tests need. It prints the tests that pass on
-Redis alone. Some of them connect to port 6379 whatever they are told: give the whole a network
-namespace of its own (`unshare --net`, `ip link set lo up`).
+Redis alone. Some of them connect to port 6379 whatever they are told, so it does not start
+while that port is in use.
 """
 
 import argparse
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -66,6 +67,10 @@ def main():
     parser.add_argument("--python", default=sys.executable)
     parser.add_argument("--only", action="append", help="a file of the suite")
     given = parser.parse_args()
+    try:
+        socket.create_server(("127.0.0.1", 6379)).close()
+    except OSError:
+        sys.exit("port 6379 is in use, and some tests would write there: stop its server")
     given.out.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(3) as pool:
         found = list(pool.map(lambda file: compared(given, file), given.only or FILES))
