@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import os
 import signal
 import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from harness.errors import UsageError
+from harness.errors import EnvironmentFailed, UsageError
 from harness.history.files import read_history
+from harness.running import client_processes
 from harness.running.assembly import assemble
 from harness.running.client_processes import KEYS_APART
 from harness.spec import Spec
@@ -47,7 +52,34 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
 def test_lost_writes_are_found(tmp_path: Path, target: str, faults: str) -> None:
     ran = harness(tmp_path, "--target", target, "--workload", "set", "--nemesis", faults,
                   "--time-limit", "15", *THREE)  # fmt: skip
+    assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["set"]["valid"] is False, ran.out + ran.err
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, killed) -> None:
+    """It leaves topologies unread. That is no death, and its last words still count."""
+
+    async def work(run, number, count, talk, file, last):
+        await asyncio.sleep(0.1)
+        last.other_keys = [f"of {number}"]
+        if killed:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    async def scenario():
+        async with client_processes.clients_apart(run):
+            pass
+
+    monkeypatch.setattr(client_processes, "_work", work)
+    run = Mock(keys={}, folder=Mock(path=tmp_path))
+    run.spec.client_processes = 2
+    run.target.topology.side_effect = (SimpleNamespace(shards=[n]) for n in itertools.count())
+    if killed:
+        with pytest.raises(EnvironmentFailed, match="it was killed"):
+            asyncio.run(scenario())
+    else:
+        asyncio.run(scenario())
+        assert sorted(run.keys) == ["of 0", "of 1"]
 
 
 @pytest.mark.real

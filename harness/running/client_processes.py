@@ -137,10 +137,15 @@ def _end(children: list[_Child]) -> None:
     for child in children:
         child.talk.settimeout(END_S)
         with child.talk, contextlib.suppress(OSError):
-            while child.talk.recv(1 << 16):
-                continue
-        os.kill(child.pid, signal.SIGKILL)  # it has ended, unless it hangs
+            _drain(child.talk)
+        os.kill(child.pid, signal.SIGKILL)  # its file is complete, unless it hangs
         os.waitpid(child.pid, 0)
+
+
+def _drain(talk: socket.socket) -> None:
+    """Wait until the other end has nothing more to say."""
+    while talk.recv(1 << 16):
+        continue
 
 
 def _read(file: Path) -> Iterator[Op]:
@@ -196,6 +201,9 @@ def _be_child(
         with contextlib.suppress(OSError):
             talk.setblocking(True)
             talk.sendall(msgspec.json.encode(last))
+            # To end while topologies come would reset the connection, as a killed process does.
+            talk.shutdown(socket.SHUT_WR)
+            _drain(talk)
         os._exit(0)
 
 
