@@ -7,7 +7,7 @@ real server.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from targets.engine.documentation import usage
@@ -146,6 +146,21 @@ class Call(Outcome):
             self.state.expires.pop(key, None)
         self.writes[key] = None
         self._changed = True
+
+    def replace_all(self, keys: Sequence[bytes], values: Sequence[Value]) -> None:
+        """Store values without a time to live. Where nothing looks at single keys, and none has a
+        time to live, that takes no loop in Python."""
+        state, pairs = self.state, zip(keys, values, strict=True)
+        if type(self) is Call and not state.scanned and state.expires.keys().isdisjoint(keys):
+            state.values.update(pairs)
+            named = dict.fromkeys(keys)
+            self.reads.update(named)
+            self.writes.update(named)
+            self._changed = True
+            return
+        for key, value in pairs:
+            self.peek(key)
+            self.put(key, value, keep_ttl=False)
 
     def touch(self, key: bytes) -> None:
         """Note that the value of a key was changed in place."""

@@ -134,6 +134,13 @@ class Context:
         self.caller: Caller | None = None
         self.expired: Callable[[], None] | None = None
 
+    def __copy__(self) -> Context:
+        """Return a copy, without the detour of `copy` through pickle's protocol."""
+        made = Context.__new__(Context)
+        for name in Context.__slots__:
+            setattr(made, name, getattr(self, name))
+        return made
+
 
 class Outcome:
     """The outcome of a command; valid until the engine executes the next one, but its lists and

@@ -210,9 +210,7 @@ def _getex_option(words: list[bytes]) -> tuple[bytes | None, bytes]:
 def _mset(call: Call, cmd: Command) -> Any:
     if len(cmd) % 2 == 0:
         raise Error("ERR wrong number of arguments for 'mset' command")
-    for key, value in zip(cmd[1::2], cmd[2::2], strict=True):
-        call.peek(key)
-        call.put(key, value, keep_ttl=False)
+    call.replace_all(cmd[1::2], cmd[2::2])
     return OK
 
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from itertools import chain
 from typing import Any
 
 from harness.host import Host
@@ -104,8 +105,7 @@ class Appends:
         """Append an entry with effects that changed some keys. Return its position, which replies
         that show these keys have to wait for. `size`: of the entry, if it is known."""
         if not size:
-            for effect in effects:
-                size += sum(map(len, effect))
+            size = sum(map(len, effects[0] if len(effects) == 1 else chain.from_iterable(effects)))
         self.under_way += size + ENTRY_BYTES
         progress = self._progress
         n = progress.n = progress.n + 1
