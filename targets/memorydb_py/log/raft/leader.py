@@ -55,6 +55,7 @@ class Leader:
         self._changed = changed
         self._loop = asyncio.get_running_loop()
         self._first = 0  # index of the first record of its term
+        self._furthest = 0  # of the last record that another voting AZ has
 
     @property
     def commit_is_complete(self) -> bool:
@@ -65,7 +66,7 @@ class Leader:
         """Begin a term as its leader."""
         index = self._store.index
         self._replication.begin()
-        self._first = index.last + 1
+        self._first, self._furthest = index.last + 1, 0
         term = self._terms.current
         self._host.log(f"role: leads the log in term {term} from {index.last_id}")
         self._changed()
@@ -110,7 +111,7 @@ class Leader:
             return None
         finally:
             replication.is_busy = False
-        replication.broadcast()
+        replication.spread(record)
         return record.index
 
     # --- committing
@@ -126,6 +127,8 @@ class Leader:
             return
         self._advance()
         progress = self._replication.progress[name]
+        if progress.match > self._furthest and self._counts(name, progress):
+            self._furthest, self._replication.quickest = progress.match, name
         if progress.next <= self._store.index.last:
             self._replication.send(name)
         self._readmit(name, progress)

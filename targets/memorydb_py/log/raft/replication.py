@@ -3,6 +3,10 @@
 Records that are in flight are bounded, and a message has about a megabyte. Heartbeats go on
 meanwhile, but a big record keeps both sides busy for longer than a heartbeat may take: the leader
 asks the others for patience before it writes one.
+
+A commit needs the leader and one other AZ. While many clients write, only the AZ that answers first
+gets each record at once. The other one gets several together, for one wake-up and one fsync, as in
+thrifty Paxos (Moraru et al., SOSP 2013). When it answers such a message first, they swap.
 """
 
 from __future__ import annotations
@@ -10,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
+from harness.points import sometimes
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
 from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS
 from targets.memorydb_py.log.raft.commit import CommitIndex
@@ -22,6 +27,7 @@ UNANSWERED_BYTES_MAX = 8 << 20
 BIG_BYTES = 1 << 20  # of records, that take longer to write, send and receive than a heartbeat may
 COMMIT_DELAY_S = 0.001  # how long sending a new commit index may wait for records
 BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008  # and after a record so big: many write, so more come
+THRIFT_S = 0.02  # for how long such records may go to one AZ alone
 UNKNOWN_INCARNATION = -1  # incarnation of an AZ that has not answered this leader yet
 
 
@@ -40,7 +46,8 @@ class Progress:
 
 class Replication:
     """Sends AppendEntries. `progress`: of each other AZ; `round`: the number of the present round
-    of appends; `is_busy`: with a big record; `sent_at`: when all were last sent something."""
+    of appends; `is_busy`: with a big record; `sent_at`: when all were last sent something;
+    `quickest`: the voting AZ that was the first to have the newest record."""
 
     def __init__(
         self,
@@ -55,6 +62,7 @@ class Replication:
         self.round = 0
         self.is_busy = False
         self.sent_at = 0.0
+        self.quickest: str | None = None
         self._name = name
         self._others = list(others)
         self._store = store
@@ -68,15 +76,30 @@ class Replication:
         """Begin as a new leader, which does not know what the others have."""
         last, now = self._store.index.last, self._loop.time()
         self.progress = {other: Progress(last, now) for other in self._others}
+        self.quickest = None
 
     def broadcast(self) -> None:
         """Send every other AZ the records that it lacks, or a heartbeat."""
         self.sent_at = self._loop.time()
+        self._cancel()
+        for other in self._others:
+            self.send(other)
+
+    def spread(self, record: Record) -> None:
+        """Send a new record: to all, or to the quickest AZ now and to the other one soon."""
+        busy = BUSY_BYTES <= len(record.payload) <= BIG_BYTES
+        if not busy or self.quickest is None or self._loop.time() - self.sent_at >= THRIFT_S:
+            self.broadcast()
+            return
+        sometimes("a record went to one other AZ alone at first")
+        self._cancel()
+        self.send(self.quickest)
+        self._timer = self._loop.call_later(BUSY_DELAY_S, self._send_commit)
+
+    def _cancel(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        for other in self._others:
-            self.send(other)
 
     def commit_soon(self) -> None:
         """Send the commit index, if no other append carries it first."""
@@ -87,6 +110,7 @@ class Replication:
             )
 
     def _send_commit(self) -> None:
+        """Send the commit index, with the records that an AZ was not sent yet."""
         self._timer = None
         if self._terms.leads:
             for other in self._others:

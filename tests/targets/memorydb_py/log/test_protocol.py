@@ -11,6 +11,7 @@ import pytest
 
 from harness.simulation.delays import Delays
 from targets.memorydb_py.log.interface import Batch, Id, Refused
+from targets.memorydb_py.log.raft.replication import BUSY_BYTES
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
@@ -198,7 +199,8 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_any_faults_one_az_at_a_time(seed: int) -> None:
+@pytest.mark.parametrize("size", [0, BUSY_BYTES])
+def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
     """Two writers contend while AZs are killed, cut off, wiped or lose power: every acknowledged
     entry is in the log exactly once, and no refused one is."""
     rng = random.Random(f"{seed}/faults")
@@ -213,7 +215,7 @@ def test_any_faults_one_az_at_a_time(seed: int) -> None:
             outstanding = []
             try:
                 for _ in range(rng.randint(1, 60)):
-                    batch = entries(last, 1, b"%s %d" % (name.encode(), count))
+                    batch = entries(last, 1, (b"%s %d" % (name.encode(), count)).ljust(size))
                     count += 1
                     outstanding.append((batch.payload, log.append(last, batch)))
                     last = batch.id

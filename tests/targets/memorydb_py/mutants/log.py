@@ -62,8 +62,8 @@ MUTANTS = {
     ),
     "uncommitted": Mutant(
         "Leader._append",
-        "replication.broadcast()\nreturn record.index",
-        "self._commit.advance(record.index)\nreplication.broadcast()\nreturn record.index",
+        "replication.spread(record)\nreturn record.index",
+        "self._commit.advance(record.index)\nreplication.spread(record)\nreturn record.index",
         f"{INTERFACE}::test_what_is_not_committed_is_not_seen",
     ),
     "again-under-a-new-id": Mutant(

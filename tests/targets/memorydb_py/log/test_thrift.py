@@ -1,0 +1,83 @@
+"""While many write, one AZ gets records together: that saves work, and hardly delays a commit."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from harness.simulation.delays import Delays
+from targets.memorydb_py.log.raft.replication import BUSY_BYTES
+from targets.memorydb_py.log.store import Store
+from tests.targets.memorydb_py.log.test_interface import lead
+from tests.targets.memorydb_py.log.test_protocol import appended
+from tests.targets.memorydb_py.logs import AZS, Logs
+
+EVEN = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
+BUSY = b"x" * BUSY_BYTES
+
+
+async def timed(logs, last, count, payload=BUSY):
+    """Append a record every few milliseconds; return the last id, and the ms that each took."""
+    took = []
+    for _ in range(count):
+        began = logs.now_ms()
+        last = await appended(logs, last, payload)
+        took.append(logs.now_ms() - began)
+        await asyncio.sleep(0.002)
+    return last, took
+
+
+def followers(logs):
+    return [az for az in AZS if az != logs.leader()]
+
+
+@pytest.mark.parametrize(("payload", "fewest", "most"), [(BUSY, 100, 150), (b"x", 200, 200)],
+                         ids=["many write", "few write"])  # fmt: skip
+def test_both_others_get_every_record_soon_and_one_in_few_writes(
+    payload, fewest, most, monkeypatch
+):
+    writes, records, append = Counter(), Counter(), Store.append
+
+    def counting(store, new):
+        writes[store._host.name] += bool(new)
+        records[store._host.name] += len(new)
+        append(store, new)
+
+    async def scenario(logs):
+        last = await lead(logs.clients["u1"])
+        await asyncio.sleep(0.1)
+        monkeypatch.setattr(Store, "append", counting)
+        await timed(logs, last, 100, payload)
+        await asyncio.sleep(0.008)
+        assert records == dict.fromkeys(AZS, 100)
+        assert fewest <= sum(writes[az] for az in followers(logs)) <= most
+
+    Logs(1, delays=EVEN).run(scenario)
+
+
+@pytest.mark.parametrize("how", ["cut", "far"])
+def test_an_az_that_fails_or_is_slow_delays_one_commit_a_little(how):
+    async def scenario(logs):
+        last = await lead(logs.clients["u1"])
+        last, usual = await timed(logs, last, 50)
+        for az, other in (followers(logs), followers(logs)[::-1]):
+            behind = logs.world.network.link(logs.leader(), other)
+            behind.shape(0.003, 0, 0)  # for one record, so that it is not the quickest
+            last = await appended(logs, last)
+            behind.shape(0, 0, 0)
+            await asyncio.sleep(0.006)
+            link = logs.world.network.link(logs.leader(), az)
+            if how == "cut":
+                logs.cut(az)
+            else:
+                link.shape(0.03, 0, 0)
+            last, took = await timed(logs, last, 50)
+            assert max(took) < max(usual) + 9
+            assert sum(ms > max(usual) + 2 for ms in took) <= 1
+            logs.cut()
+            link.shape(0, 0, 0)
+            await asyncio.sleep(1)
+
+    Logs(2, delays=EVEN).run(scenario)
