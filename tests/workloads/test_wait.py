@@ -10,8 +10,10 @@ import pytest
 
 from harness import campaign
 from harness.campaign import execute
+from harness.clients import WrongReply
 from harness.results import plan_run
 from harness.spec import Spec
+from harness.workloads.wait import _check_positions
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 
@@ -60,3 +62,22 @@ def test_a_wait_that_forgets_a_write_is_found(
         return results.claims["waited"].valid is False
 
     assert any(finds(seed) for seed in range(2, 12))
+
+
+def role(offset, *positions):
+    return ["master", offset, [["h", str(port), str(n)] for port, n in enumerate(positions)]]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [((9, 9), (11, 11)), ((9, 9), (11, 0)), ((9,), (11, 0))],
+    ids=["both have it", "one has started again", "one has come and started again"],
+)
+def test_a_count_of_wait_that_the_positions_allow_is_right(before, after):
+    _check_positions(2, role(10, *before), role(11, *after))
+
+
+@pytest.mark.parametrize("behind", [9, 10])
+def test_a_replica_that_is_behind_and_has_not_gone_back_must_not_be_counted(behind):
+    with pytest.raises(WrongReply, match="no more replicas with the write"):
+        _check_positions(2, role(10, 9, 9), role(11, 11, behind))
