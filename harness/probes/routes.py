@@ -58,6 +58,8 @@ async def routes(
     `AGREE_S`; None if they are no cluster, or don't tell this user who they are. `keys`: of the
     run. `now`: returns nanoseconds."""
     began, some = now(), keys[:: len(keys) // KEYS + 1]
+    primaries: list[str] | None = None
+    changes = 0
     while True:
         answers = dict(
             zip(nodes, await asyncio.gather(*(_ask(open_to(n), some) for n in nodes)), strict=True)
@@ -68,10 +70,13 @@ async def routes(
         silent = [node for node, its in answers.items() if its is None]
         wrong = list(_wrong(told, whole=not silent))
         after = now() - began
+        if not silent:
+            before, primaries = primaries, [node for node, its in told.items() if its.is_primary]
+            changes += before not in (None, primaries) and after > AGREE_S * 1e9 / 2
         if not (wrong or silent) or after > AGREE_S * 1e9:
             return RoutesSeen(
                 nodes=list(told), silent=silent, wrong=wrong[:PROBLEMS], count=len(wrong),
-                after_ms=after // 1_000_000,
+                after_ms=after // 1_000_000, changes=changes,
             )  # fmt: skip
         await asyncio.sleep(LOOK_EVERY_S)
 

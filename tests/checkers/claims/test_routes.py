@@ -137,6 +137,19 @@ def asked(said: dict[str, Any]) -> RoutesSeen | None:
     return asyncio.run(routes(["n1", "n2"], ["k"], open_to, clock.__next__))
 
 
+@pytest.mark.parametrize(("flapping", "valid"), [(True, "unknown"), (False, False)])
+def test_wrong_answers_prove_nothing_while_the_primaries_change(flapping, valid, monkeypatch):
+    monkeypatch.setattr("harness.probes.routes.LOOK_EVERY_S", 0)
+    looks, both = itertools.count(), {"ROLE": ["master", 0, []]}
+
+    def open_to(name):
+        other = flapping and next(looks) // 2 % 2
+        return Node(name, {"SLOTS": [], **(both if other else {})})
+
+    seen = asyncio.run(routes(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__))
+    assert TrueRoutes().check(Recorded(History(operations(seen, None, 0, 0)))).valid == valid
+
+
 REFUSED = rx.NoPermissionError("this user has no permissions")
 FAILED = ["id", "gone", "role", "master", "health", "fail"]
 ONLINE = ["id", "n1", "role", "master", "health", "online"]
