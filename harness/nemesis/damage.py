@@ -25,7 +25,8 @@ from harness.targets import HasLog, Target
 
 DAMAGES = (CanDamage, "can't damage files")
 PLACES = 1 << 20
-OBSOLETE = re.compile(r"(\S+) is obsolete")  # a file that a start has removed unread, in its log
+# In the log of a start: a file that it has removed unread, or whose last record it took for torn.
+UNSEEN = re.compile(r"(\S+) (?:is obsolete|has lost only its last record)")
 
 
 class DamageArguments(WipeArguments):
@@ -85,10 +86,11 @@ class Damaged(Wiped):
 
     async def heal(self) -> Effect:
         """Restart the process, and see whether it says that its data was damaged. A file that it
-        was about to remove when it was killed is no data."""
+        was about to remove when it was killed is no data, and nobody can tell damage of the last
+        record from a torn write: that record may be most of a young file."""
         effect = await super().heal()
         log = (await self.logs.read()).get(self._process, "")
-        if any(self.did["file"].endswith(name) for name in OBSOLETE.findall(log)):
+        if any(self.did["file"].endswith(name) for name in UNSEEN.findall(log)):
             return Effect(effective=False, measured=effect.measured)
         noticed = any(text in log for text in self._system.target.damage)
         return Effect(effect.effective, {**effect.measured, "noticed": noticed})

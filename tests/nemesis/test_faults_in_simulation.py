@@ -111,6 +111,18 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     assert not healed.what.effective
 
 
+def test_damage_of_the_last_record_is_no_violation(tmp_path, monkeypatch):
+    """It is in the first half of the file if that record is longer than all others."""
+    monkeypatch.setattr("harness.environments.simulated.damaged_bit", lambda n, _: (n - 1, 1))
+    spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, seed=1)
+    flip = PlannedFault(at_s=1, fault="damage", arguments={"number": 1, "place": 5}, until_s=2)
+    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
+    judged = campaign.judge(Run(tmp_path / "run"))
+    assert [judged.results.claims[name].valid for name in ("damage", "recovers")] == [True, True]
+    ((_, healed),) = judged.recorded.events.faults()
+    assert not healed.what.effective
+
+
 def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
                 nodes=1, seed=1)  # fmt: skip

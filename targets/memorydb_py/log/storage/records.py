@@ -50,6 +50,12 @@ def is_followed(data: bytes, offset: int) -> bool:
     )
 
 
+def is_last(data: bytes, offset: int) -> bool:
+    """Return whether a broken record says that nothing follows it."""
+    left = len(data) - offset - HEADER.size
+    return left < 0 or HEADER.unpack_from(data, offset)[1] >= left
+
+
 def members_of(record: Record) -> dict[str, int]:
     """Return the incarnations by AZ that a members record names."""
     return _members.decode(record.payload)

@@ -27,6 +27,7 @@ from targets.memorydb_py.log.storage.records import (
     decode,
     encode,
     is_followed,
+    is_last,
 )
 
 SEGMENT = re.compile(r"segment-(\d+)-(\d+)")
@@ -77,6 +78,8 @@ class Segments:
                     raise Damaged(f"{name} is damaged at byte {offset}")
                 self._disk.truncate(name, offset)
                 self._host.log(f"log: {name}: truncated at a torn write, byte {offset}")
+                if is_last(data, offset):
+                    self._host.log(f"log: {name} has lost only its last record")
                 break
             records.append(record)
             offset += HEADER.size + len(record.payload)
