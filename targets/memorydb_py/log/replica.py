@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
-from targets.memorydb_py.log.raft.acceptor import Acceptor
+from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS, Acceptor
 from targets.memorydb_py.log.raft.commit import CommitIndex
 from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.raft.membership import Membership
@@ -47,6 +47,7 @@ class Replica:
         )
         self._acceptor = Acceptor(store, self.commit, self.terms, changed)
         self._store = store
+        self._peers = peers
         self._inbox: asyncio.Queue[tuple[Request, Reply]] = asyncio.Queue()
         self._is_handling = False  # a request of another AZ, which may change the store
 
@@ -78,7 +79,15 @@ class Replica:
             if self.terms.leads:
                 self.leader.keep_contact()
             elif not self._is_handling:
+                self._bear_with_a_slow_link()
                 self.terms.campaign()
+
+    def _bear_with_a_slow_link(self) -> None:
+        """Wait longer for a leader while its message is arriving: heartbeats are behind that. The
+        next leader would begin to send the same records, and be deposed in turn."""
+        terms = self.terms
+        for_s = self._peers.arriving(self._acceptor.leader) - terms.heard
+        terms.patience_s = max(terms.patience_s, min(for_s, PATIENCE_MS / 1000))
 
     def answered(self, name: str, answer: AppendReply | VoteReply) -> None:
         """Handle the answer of another AZ."""

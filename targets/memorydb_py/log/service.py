@@ -224,6 +224,10 @@ class Service:
         connection = self._out.get(name)
         return connection.heard if connection is not None and connection.open else 0.0
 
+    def arriving(self, name: str) -> float:
+        its = (each for each, az in self._peers.items() if az == name and each.is_receiving)
+        return max((each.heard for each in its), default=0.0)
+
     # --- incoming connections
 
     def received(self, connection: Connection, message: Message) -> None:

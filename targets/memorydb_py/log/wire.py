@@ -151,6 +151,11 @@ class Connection(asyncio.Protocol):
             self._ending = asyncio.get_running_loop().create_task(_end(e))
         del buffer[:position]
 
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a part of a message has come."""
+        return bool(self._buffer)
+
     def connection_lost(self, exc: Exception | None) -> None:
         self.open = False
         self.receiver.lost(self)

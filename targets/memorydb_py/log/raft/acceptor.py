@@ -30,7 +30,7 @@ class _Unanswered(NamedTuple):
 
 
 class Acceptor:
-    """Accepts the records of the leader."""
+    """Accepts the records of the leader. `leader`: who has last sent some, or a heartbeat."""
 
     def __init__(
         self,
@@ -40,6 +40,7 @@ class Acceptor:
         changed: Callable[[], None],
     ) -> None:
         """`changed`: called when the commit index has grown."""
+        self.leader = ""
         self._store = store
         self._commit = commit
         self._terms = terms
@@ -68,6 +69,7 @@ class Acceptor:
         if append.term != self._terms.current and not await self._enters(append.term, reply):
             return
         self._terms.follow()
+        self.leader = append.name
         self._terms.patience_s = min(append.patience_ms, PATIENCE_MS) / 1000
         store, index = self._store, self._store.index
         previous, records = append.previous_index, append.records

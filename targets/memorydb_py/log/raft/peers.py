@@ -15,6 +15,10 @@ class Peers(Protocol):
         """Send a message to another AZ, if it is connected; else drop it."""
         ...
 
+    def arriving(self, name: str) -> float:
+        """Return when a part of a request of another AZ last came; 0 if none is under way."""
+        ...
+
     def heard(self, name: str) -> float:
         """Return when anything last came from another AZ, 0.0 if it is not connected."""
         ...

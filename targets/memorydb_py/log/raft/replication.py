@@ -25,6 +25,7 @@ from targets.memorydb_py.log.store import Store
 APPEND_BYTES_MAX = 1 << 20
 UNANSWERED_BYTES_MAX = 8 << 20
 BIG_BYTES = 1 << 20  # of records, that take longer to write, send and receive than a heartbeat may
+LONG_BYTES = 32 << 10  # of a message that may take as long on a slow link
 COMMIT_DELAY_S = 0.001  # how long sending a new commit index may wait for records
 BUSY_BYTES, BUSY_DELAY_S = 8 << 10, 0.008  # and after a record so big: many write, so more come
 THRIFT_S = 0.02  # for how long such records may go to one AZ alone
@@ -42,6 +43,7 @@ class Progress:
         self.heard = now
         self.unanswered = 0  # bytes in flight
         self.big = 0  # index of the last record that was sent with others of BIG_BYTES together
+        self.long = 0  # and of LONG_BYTES
 
 
 class Replication:
@@ -143,6 +145,8 @@ class Replication:
         previous = progress.next - 1
         if size > BIG_BYTES:
             progress.big = records[-1].index
+        if size > LONG_BYTES:
+            progress.long = records[-1].index
         progress.next = at
         progress.unanswered += size
         self._peers.send(
@@ -161,6 +165,7 @@ class Replication:
         progress.round = max(progress.round, answer.round)
         progress.unanswered = 0
         if not answer.ok:  # go back by one record at least, also if the other AZ has more
+            progress.match = min(progress.match, answer.match)  # a start may drop a damaged end
             progress.next = max(progress.match, min(answer.match, progress.next - 2)) + 1
             self.send(name)
             return False
@@ -169,11 +174,14 @@ class Replication:
         return True
 
     def heard(self, name: str) -> float:
-        """Return when another AZ was last heard from. While it writes big records it does not
-        answer, but its heartbeats come."""
+        """Return when another AZ was last heard from. While it writes big records, or receives
+        a long message, it does not answer, but its heartbeats come."""
         progress = self.progress[name]
         if progress.match < progress.big:
             return max(progress.heard, self._peers.heard(name))
+        if progress.match < progress.long:
+            latest = progress.heard + PATIENCE_MS / 1000
+            return max(progress.heard, min(self._peers.heard(name), latest))
         return progress.heard
 
     def patience_ms(self, progress: Progress) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import random
 from collections.abc import Iterable
 
@@ -99,6 +100,22 @@ def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
         assert sum("leads the log" in line for line in logs.lines) == terms <= 2
 
     Logs(seed, delays=far).run(scenario)
+
+
+@pytest.mark.parametrize("size", [50_000, 200_000, 900_000])
+def test_a_record_that_takes_longer_than_a_heartbeat_on_slow_links_costs_no_term(size: int) -> None:
+    """Else each new leader begins to send it, and is deposed before it has arrived."""
+
+    async def scenario(logs: Logs) -> None:
+        last = await lead(logs.clients["u1"])
+        terms = sum("leads the log" in line for line in logs.lines)
+        for source, sink in itertools.permutations(AZS, 2):
+            logs.world.network.link(source, sink).shape(0, 0, 1_000_000)
+        for _ in range(3):
+            last = await asyncio.wait_for(appended(logs, last, bytes(size)), 5)
+        assert sum("leads the log" in line for line in logs.lines) == terms
+
+    Logs(1).run(scenario)
 
 
 def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
@@ -255,6 +272,26 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
 
     delays = Delays(low_ns=100_000, high_ns=3_000_000, slow_per_1024=20)
     Logs(seed, users=3, delays=delays).run(scenario)
+
+
+def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
+    """It has acknowledged that record, so the leader must go back behind what it knows it has."""
+
+    async def scenario(logs: Logs) -> None:
+        last = await appended(logs, await lead(logs.clients["u1"]))
+        await asyncio.sleep(0.1)
+        damaged, other = [az for az in AZS if az != logs.leader()]
+        logs.world.kill(logs.azs[damaged])
+        disk = logs.world.disk(damaged)
+        name, size = disk.largest()
+        disk.flip(name, size - 1, 1)
+        logs.start(damaged)
+        await asyncio.sleep(1)
+        assert disk.largest() == logs.world.disk(other).largest()
+        logs.world.kill(logs.azs[other])
+        await asyncio.wait_for(appended(logs, last), 1)
+
+    Logs(1).run(scenario)
 
 
 def test_a_flipped_bit_is_detected_logged_and_survived() -> None:
