@@ -191,8 +191,8 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
 class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
     """What nodes told clients of the cluster in the end. `nodes`: those that answered, and `silent`
     those that did not. `wrong`: some sentences about answers that were wrong still, and `count`, of
-    how many. `after_ms`: since they were first asked. `changes`: how often other nodes were the
-    primaries than at the look before, in the second half of the time that they have to agree."""
+    how many. `after_ms`: since they were first asked. `unsteady`: in the second half of the time
+    that they have to agree, the primaries changed more than once, and no answer stayed wrong."""
 
     NAME: ClassVar[str] = "routes"
     nodes: list[str] = []
@@ -200,7 +200,7 @@ class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
     wrong: list[str] = []
     count: int = 0
     after_ms: int = 0
-    changes: int = 0
+    unsteady: bool = False
 
 
 class Rival(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 import redis.exceptions as rx
@@ -58,8 +59,7 @@ async def routes(
     `AGREE_S`; None if they are no cluster, or don't tell this user who they are. `keys`: of the
     run. `now`: returns nanoseconds."""
     began, some = now(), keys[:: len(keys) // KEYS + 1]
-    primaries: list[str] | None = None
-    changes = 0
+    late: list[tuple[list[str], set[str]]] = []  # the primaries, and what was wrong, at each look
     while True:
         answers = dict(
             zip(nodes, await asyncio.gather(*(_ask(open_to(n), some) for n in nodes)), strict=True)
@@ -70,15 +70,20 @@ async def routes(
         silent = [node for node, its in answers.items() if its is None]
         wrong = list(_wrong(told, whole=not silent))
         after = now() - began
-        if not silent:
-            before, primaries = primaries, [node for node, its in told.items() if its.is_primary]
-            changes += before not in (None, primaries) and after > AGREE_S * 1e9 / 2
+        if not silent and after > AGREE_S * 1e9 / 2:
+            late.append(([node for node, its in told.items() if its.is_primary], set(wrong)))
         if not (wrong or silent) or after > AGREE_S * 1e9:
             return RoutesSeen(
                 nodes=list(told), silent=silent, wrong=wrong[:PROBLEMS], count=len(wrong),
-                after_ms=after // 1_000_000, changes=changes,
+                after_ms=after // 1_000_000, unsteady=_is_unsteady(late),
             )  # fmt: skip
         await asyncio.sleep(LOOK_EVERY_S)
+
+
+def _is_unsteady(looks: Sequence[tuple[list[str], set[str]]]) -> bool:
+    """Return whether the primaries have changed more than once, and no answer has stayed wrong."""
+    changes = sum(one[0] != other[0] for one, other in pairwise(looks))
+    return changes > 1 and not set.intersection(*(wrong for _, wrong in looks))
 
 
 async def _ask(connection: RedisConnection, keys: Sequence[str]) -> _Answers | None:

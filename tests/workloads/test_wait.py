@@ -70,14 +70,20 @@ def role(offset, *positions):
 
 @pytest.mark.parametrize(
     ("before", "after"),
-    [((9, 9), (11, 11)), ((9, 9), (11, 0)), ((9,), (11, 0))],
-    ids=["both have it", "one has started again", "one has come and started again"],
+    [((9, 9), (11, 11)), ((9, 9), (11, 0))],
+    ids=["both have it", "one has started again"],
 )
 def test_a_count_of_wait_that_the_positions_allow_is_right(before, after):
     _check_positions(2, role(10, *before), role(11, *after))
 
 
-@pytest.mark.parametrize("behind", [9, 10])
-def test_a_replica_that_is_behind_and_has_not_gone_back_must_not_be_counted(behind):
+@pytest.mark.parametrize(("before", "behind"), [((9, 9), 9), ((9, 9), 10), ((9,), 0)])
+def test_a_replica_that_is_behind_and_has_not_gone_back_must_not_be_counted(before, behind):
     with pytest.raises(WrongReply, match="no more replicas with the write"):
-        _check_positions(2, role(10, 9, 9), role(11, 11, behind))
+        _check_positions(2, role(10, *before), role(11, 11, behind))
+
+
+@pytest.mark.parametrize("rest", [[], [None], [[["h", "1"]]], [[["h", "1", "x"]]]])
+def test_a_role_of_another_shape_is_the_servers_fault(rest):
+    with pytest.raises(WrongReply, match="ROLE"):
+        _check_positions(1, ["master", 10, *rest], role(11, 11))

@@ -16,7 +16,7 @@ class TrueRoutes:
         seen = recorded.events.of(RoutesSeen)[-1].what
         after = f"{seen.after_ms / 1000:.1f} s after healing"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
-        if seen.wrong and seen.changes:  # what is true for a moment can't be known everywhere
+        if seen.wrong and seen.unsteady:  # what is true for a moment can't be known everywhere
             why = f"the primaries were still changing {after}: try a longer lease or time-out"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.wrong:

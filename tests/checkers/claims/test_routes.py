@@ -137,14 +137,25 @@ def asked(said: dict[str, Any]) -> RoutesSeen | None:
     return asyncio.run(routes(["n1", "n2"], ["k"], open_to, clock.__next__))
 
 
-@pytest.mark.parametrize(("flapping", "valid"), [(True, "unknown"), (False, False)])
-def test_wrong_answers_prove_nothing_while_the_primaries_change(flapping, valid, monkeypatch):
+BOTH = {"ROLE": ["master", 0, []]}
+NEITHER = {"ROLE": ["slave", "a", 1, "connected", 0]}
+
+
+@pytest.mark.parametrize(
+    ("said_at", "valid"),
+    [
+        (lambda look: BOTH if look % 2 else NEITHER, "unknown"),
+        (lambda look: (BOTH if look % 2 else NEITHER) | {"SLOTS": []}, False),
+        (lambda look: BOTH if look > 20 else NEITHER, False),
+    ],
+    ids=["they go on changing", "and one answer stays wrong", "they change once"],
+)
+def test_wrong_answers_prove_nothing_only_while_the_primaries_change(said_at, valid, monkeypatch):
     monkeypatch.setattr("harness.probes.routes.LOOK_EVERY_S", 0)
-    looks, both = itertools.count(), {"ROLE": ["master", 0, []]}
+    opened = itertools.count()
 
     def open_to(name):
-        other = flapping and next(looks) // 2 % 2
-        return Node(name, {"SLOTS": [], **(both if other else {})})
+        return Node(name, said_at(next(opened) // 2))
 
     seen = asyncio.run(routes(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__))
     assert TrueRoutes().check(Recorded(History(operations(seen, None, 0, 0)))).valid == valid
