@@ -83,7 +83,8 @@ class Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args and args[0] not in COMMANDS and not args[0].startswith("-"):
+        unknown = args and args[0] not in COMMANDS and not args[0].startswith("-")
+        if unknown and not ctx.resilient_parsing:  # shell completion must print no errors
             from harness.registry import meant
 
             ctx.fail(f"no such command {args[0]!r}{meant(args[0], COMMANDS)}")
@@ -133,7 +134,9 @@ def run_command(args: list[str]) -> int:
         return _failed(UNREACHABLE, str(e))
     except HarnessError as e:
         return _failed(CRASH, str(e))
-    except SystemExit:  # click's answer to a broken pipe
+    except SystemExit as e:  # click exits after shell completion, and after a broken pipe
+        if os.environ.get("_HARNESS_COMPLETE") and isinstance(e.code, int):
+            return e.code
         return _failed(CRASH, "nobody reads what it writes")
     except Exception as e:
         if (theirs := users_code.place(e)) is not None:

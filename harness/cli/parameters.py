@@ -71,6 +71,8 @@ class Command(click.Command):
     """A command that says which values of a repeated option do not count: click takes the last."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # shell completion must print no warnings
+            return super().parse_args(ctx, args)
         values, _, given = self.make_parser(ctx).parse_args(args=list(args))
         for option in dict.fromkeys(given):
             if (option.metavar or "").startswith("NAME"):
