@@ -21,12 +21,14 @@ from harness.clients.connection import (
 )
 from harness.clients.guide import Guide, Guiding
 from harness.clients.outcomes import DEFINITE_CODES, Form, error_code, outcome_of
+from harness.clients.parsers import SYNC_PARSER
 from harness.clients.replies import WrongReply
 from harness.clients.tls import mismatch
 from harness.inputs.credentials import Credentials
 
 __all__ = [
     "DEFINITE_CODES",
+    "SYNC_PARSER",
     "Apply",
     "ConnectFailed",
     "Credentials",

@@ -23,6 +23,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 from harness.clients import replies
+from harness.clients.parsers import ASYNC_PARSER
 from harness.clients.replies import WrongReply
 from harness.host import Address
 from harness.inputs.addresses import is_socket
@@ -117,6 +118,7 @@ class RedisConnection:
             username=username,
             password=password,
             protocol=2,
+            parser_class=ASYNC_PARSER,
             decode_responses=True,
             encoding="latin-1",  # of replies: whatever bytes a value has
             socket_timeout=None,

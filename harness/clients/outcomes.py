@@ -42,6 +42,7 @@ DEFINITE_CODES: Final[Mapping[Form, frozenset[str]]] = {
     "exec": frozenset({"EXECABORT", *REROUTED}),
 }
 _KNOWN_CODES: Final = frozenset().union(*DEFINITE_CODES.values())
+MAX_CODE_LENGTH: Final = 64  # the code is recorded, and a history line has a size limit
 # redis-py strips codes that it has a class for.
 _CODE_BY_CLASS: tuple[tuple[type[Exception], str], ...] = (
     (rx.ReadOnlyError, "READONLY"),
@@ -70,7 +71,7 @@ def error_code(error: Exception) -> str | None:
     if error.status_code:
         return str(error.status_code)
     first = str(error).split(" ", 1)[0]
-    return first if first.isupper() else "ERR"
+    return first if first.isupper() and len(first) <= MAX_CODE_LENGTH else "ERR"
 
 
 def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple[OpType, str]:

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 import redis.exceptions as rx
 
 from harness.clients import ConnectFailed, RedisConnection, WrongReply, replies
+from harness.clients.parsers import is_malformed_redirection
 from harness.history.events import RoutesSeen
 from harness.probes.slot_owners import AGREE_S
 from harness.topology import SLOTS, slot_of
@@ -113,11 +114,16 @@ async def _ask(connection: RedisConnection, keys: Sequence[str]) -> _Answers | N
         await connection.close()
     # Another error says nothing of the cluster: some servers lack the command, or refuse the user.
     told = {
-        key: answer if isinstance(answer, _ELSEWHERE) else None
+        key: answer if _refuses(answer) else None
         for key, answer in zip(keys, found, strict=True)
-        if not isinstance(answer, Exception) or isinstance(answer, _ELSEWHERE + _MOVING)
+        if not isinstance(answer, Exception) or _refuses(answer) or isinstance(answer, _MOVING)
     }
     return _Answers(id, views, addresses, role, info, told, read)
+
+
+def _refuses(reply: Any) -> bool:
+    """Return whether a reply says that the node does not serve the key."""
+    return isinstance(reply, _ELSEWHERE) or is_malformed_redirection(reply)
 
 
 async def _answers(connection: RedisConnection, key: str) -> bool:
@@ -233,7 +239,9 @@ def _wrong_redirections(
 ) -> Iterator[str]:
     for key, answer in its.found.items():
         slot = slot_of(key)
-        if isinstance(answer, rx.MovedError) and slot in owner:
+        if is_malformed_redirection(answer):
+            yield f"{node} sends a malformed redirection for slot {slot}: {str(answer)[:60]!r}"
+        elif isinstance(answer, rx.MovedError) and slot in owner:
             to = at.get((answer.host, answer.port))
             if to != owner[slot]:
                 where = to or f"{answer.host}:{answer.port}"

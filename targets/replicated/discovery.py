@@ -11,7 +11,7 @@ import redis.exceptions as rx
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from harness.clients import mismatch
+from harness.clients import SYNC_PARSER, mismatch
 from harness.errors import LoginRefused, Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
@@ -200,7 +200,8 @@ def asker(address: Address, credentials: Credentials) -> Ask:
     connection = kind(
         **where, username=username, password=password, decode_responses=True, protocol=2,
         driver_info=None, socket_timeout=ASK_S, socket_connect_timeout=ASK_S,
-        retry=Retry(NoBackoff(), 0),
+        retry=Retry(NoBackoff(), 0), parser_class=SYNC_PARSER,
+        encoding_errors="replace",
     )  # fmt: skip
 
     def ask(*command: Any) -> Any:

@@ -30,6 +30,7 @@ from harness.printing import echo
 
 PORT, SENTINEL_PORT = 6379, 26379
 PROBE_S = 2.0
+_NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
 START_S = 25  # what a container may need before its server answers, on a busy machine
 AGAIN_S = 0.5  # asking all of them costs time that their servers need to start
 COMPOSE_PROJECT = "com.docker.compose.project"
@@ -154,7 +155,7 @@ def _heeds_sentinels(node: Server, credentials: Credentials) -> bool:
     """Return whether Sentinels listen at a node, as they do at all that they watch."""
     for address in _addresses(node.container):
         with (
-            contextlib.suppress(rx.RedisError, OSError),
+            contextlib.suppress(*_NO_REPLY),
             _client((address, node.port), credentials) as client,
         ):
             return any(number for _, number in client.pubsub_numsub("__sentinel__:hello"))
@@ -167,7 +168,7 @@ def _told(sentinel: Server, credentials: Credentials) -> Iterator[tuple[str, set
     for address in _addresses(sentinel.container):
         for login in _logins(credentials):
             with (
-                contextlib.suppress(rx.RedisError, OSError),
+                contextlib.suppress(*_NO_REPLY),
                 _client((address, sentinel.port), login) as client,
             ):
                 for name, its in client.sentinel_masters().items():
@@ -209,7 +210,7 @@ def _replicating_with(container: Any, port: int, credentials: Credentials) -> li
     """Return the primary and the replicas of a data node, by name or address. ROLE would leave out
     replicas that are still being given the data."""
     for address in _addresses(container):
-        with contextlib.suppress(rx.RedisError, OSError):
+        with contextlib.suppress(*_NO_REPLY):
             with _client((address, port), credentials) as client:
                 info = client.info("replication")
             replicas = [str(info[f"slave{i}"]["ip"]) for i in range(info["connected_slaves"])]
@@ -288,7 +289,7 @@ def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
             refused = e
         except (rx.ResponseError, rx.BusyLoadingError):  # as NOPERM: it is Redis
             return "node"
-        except (rx.RedisError, OSError):
+        except _NO_REPLY:
             return None
         finally:
             client.close()

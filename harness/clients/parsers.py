@@ -1,0 +1,50 @@
+"""redis-py's reply parsers, made safe against malformed error replies.
+
+redis-py splits MOVED and ASK into slot, host and port while it parses the stream. A redirection of
+another form raises `ValueError` there, which would crash the client and drop the other replies of
+its pipeline. These parsers return a plain `ResponseError` instead: it keeps its error code, but no
+client follows it. So the slot and the port of every `AskError` are in range.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+import redis.asyncio.connection
+import redis.connection
+import redis.exceptions as rx
+from redis._parsers import BaseParser, _AsyncRESP2Parser, _RESP2Parser
+from redis.utils import HIREDIS_AVAILABLE
+
+from harness.topology import SLOTS
+
+REDIRECTION_CODES: Final = ("MOVED", "ASK")
+MAX_PORT: Final = 65535
+_DESTINATION: Final = re.compile(r"([0-9]{1,5}) \S*:([0-9]{1,5})")
+
+
+def parse_error(text: str) -> Exception:
+    """Return the exception for an error reply of any form."""
+    code, _, destination = text.partition(" ")
+    if code in REDIRECTION_CODES:
+        found = _DESTINATION.fullmatch(destination)
+        if found is None or int(found[1]) >= SLOTS or int(found[2]) > MAX_PORT:
+            return rx.ResponseError(text, status_code=code)
+    error: Exception = BaseParser.parse_error(text)  # type: ignore[no-untyped-call]
+    return error
+
+
+def is_malformed_redirection(reply: object) -> bool:
+    """Return whether a reply is a MOVED or an ASK without a valid slot and address."""
+    return type(reply) is rx.ResponseError and reply.status_code in REDIRECTION_CODES
+
+
+def _tolerant(with_hiredis: type, without_hiredis: type) -> Any:
+    base = with_hiredis if HIREDIS_AVAILABLE else without_hiredis
+    return type(f"Tolerant{base.__name__}", (base,), {"parse_error": staticmethod(parse_error)})
+
+
+# For the argument `parser_class` of connections that speak RESP2.
+ASYNC_PARSER: Final = _tolerant(redis.asyncio.connection.DefaultParser, _AsyncRESP2Parser)
+SYNC_PARSER: Final = _tolerant(redis.connection.DefaultParser, _RESP2Parser)
