@@ -23,10 +23,11 @@ CUT = "…"  # ends a list of owners that was too long, perhaps within a word
 
 class Availability:
     """Measures windows of at least half a second without a successful operation on the primary, and
-    the time from each healing to the next success. `most_s`: writes must not fail for longer in any
-    shard, from the first attempt to the next success. `reads`: kinds of operation that can't write.
-    `keys_of`: returns the keys of an operation. `steady`: clients always have something to do; an
-    application may not, and then only the time counts for which its writes failed."""
+    the time from each healing to the next success. `most_s`: writes must not fail for longer, from
+    the first attempt to the next success, in the whole database or in any one shard. `reads`: kinds
+    of operation that can't write. `keys_of`: returns the keys of an operation. `steady`: clients
+    always have something to do; an application may not, and then only the time counts for which its
+    writes failed."""
 
     def __init__(
         self,
@@ -55,15 +56,11 @@ class Availability:
         for p in recorded.primary_pairs:
             if p.invoke.f not in self._reads:
                 writes.setdefault(shard_of(p), []).append(p)
-        # Where there are several shards, clients may have nothing to write in one of them.
-        may_rest = len(writes) > 1 or not self._steady
-        idle_ns = IDLE_NS if may_rest else recorded.ended_at + 1
-        longest = {
-            s: _longest_failure(its, recorded.ended_at, idle_ns) for s, its in writes.items()
-        }
-        worst = max(longest, key=lambda shard: (longest[shard], shard), default="")
-        longest_s = longest.get(worst, 0) / 1e9
-        why = f"no write succeeded {f'in {worst} ' if worst else ''}for {longest_s:.3f} s"
+        overall_s, by_shard_s = self._longest_outages(writes, recorded.ended_at)
+        worst = max(by_shard_s, key=lambda shard: (by_shard_s[shard], shard), default="")
+        longest_s = max(overall_s, by_shard_s.get(worst, 0.0))
+        where = f"in {worst} " if worst and longest_s > overall_s else ""
+        why = f"no write succeeded {where}for {longest_s:.3f} s"
         if self._most_s is None:
             apart = _apart(writes, [began.time for began, _ in recorded.events.faults()])
             if apart:
@@ -75,10 +72,27 @@ class Availability:
         if valid is True and "" in writes and CUT in _said(recorded):
             valid = UNKNOWN  # a shard that failed may be hidden by another one
             why += "; but the slots are in too many pieces to tell the shard of each key"
+        outages: dict[str, Any] = {"longest_outage_s": overall_s}
+        if named := {shard: by_shard_s[shard] for shard in sorted(by_shard_s) if shard}:
+            outages["longest_outage_s_by_shard"] = named
         if not self._steady:
-            return Verdict(valid=valid, why=why)
+            return Verdict(valid=valid, why=why, evidence=outages)
         why = f"{why}; {measured.why}"
-        return Verdict(valid=valid, why=why, evidence=measured.evidence)
+        return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
+
+    def _longest_outages(
+        self, writes: Mapping[str, Sequence[Pair]], end: int
+    ) -> tuple[float, dict[str, float]]:
+        """Return the longest write outage in seconds, of the whole database and of each shard.
+
+        Neither implies the other. A healthy shard hides a failed one from the overall figure. And
+        a workload that moves from key to key sees only a part of a long outage in each shard."""
+        everything = [p for its in writes.values() for p in its]
+        overall = _longest_failure(everything, end, end + 1 if self._steady else IDLE_NS) / 1e9
+        if len(writes) <= 1:
+            return overall, dict.fromkeys(writes, overall)
+        # Even steady clients may have nothing to write in one of several shards.
+        return overall, {s: _longest_failure(its, end, IDLE_NS) / 1e9 for s, its in writes.items()}
 
 
 def _said(recorded: Recorded) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from harness.checkers.claims.availability import Availability, hardly_served
@@ -105,7 +107,8 @@ def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
         Recorded(History([*history, *more]))
     )
     assert verdict.valid is True, verdict.why
-    assert "in s2 for 0.301 s" in verdict.why
+    assert verdict.evidence["longest_outage_s_by_shard"]["s2"] == 0.301
+    assert verdict.evidence["longest_outage_s"] == 0.311  # until the success in s1
 
 
 @pytest.mark.parametrize(
@@ -162,3 +165,72 @@ def test_the_primary_of_one_shard_may_be_missing() -> None:
     )
     assert "primary available 100% of the time" in verdict.why
     assert "no primary of s2 served clients for 90% of the time" in str(hardly_served(verdict))
+
+
+SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots
+
+
+def sharded(attempts: list[tuple[int, str, bool]]) -> Recorded:
+    """Return a history of writes that take 1 ms each, given as (time in ms, shard, succeeded)."""
+    rows = [
+        Row("write", "ok" if ok else "fail", [SHARD_KEYS[s], at], [SHARD_KEYS[s], at], at, at + 1)
+        for at, s, ok in attempts
+    ]
+    history = overlapping(rows).history
+    owners = " ".join(f"{slot_of(key)}-{slot_of(key)}={s}" for s, key in SHARD_KEYS.items())
+    seen = operations(SlotsSeen(owners={"n1": owners}), None, len(history), history[-1].time)
+    return Recorded(History([*history, *seen]))
+
+
+def test_an_outage_that_the_workload_meets_in_one_shard_after_another_is_one_outage() -> None:
+    failing = [(100 * i, f"s{1 + i // 70}", False) for i in range(1, 210)]
+    run = sharded([(0, "s1", True), *failing, (21_100, "s3", True)])
+    verdict = Availability(10, keys_of=lambda op: [op.value[0]]).check(run)
+    assert verdict.valid is False
+    assert verdict.why.startswith("no write succeeded for 21.001 s, more than the 10 s")
+    assert max(verdict.evidence["longest_outage_s_by_shard"].values()) < 10
+    assert {"windows", "window_count", "recoveries", "available", "by_shard"} < {*verdict.evidence}
+
+
+def longest_outage_ms(attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool) -> int:
+    """The oracle: an outage lasts from a failure to the next success. Clients that may idle for a
+    second are known to have failed only until their last failure."""
+    longest, first, last = 0, None, 0
+    for at, _, ok in [*attempts, (end, "", None)]:
+        if ok is False:
+            first, last = at if first is None else first, at + 1
+            continue
+        done = at + 1 if ok else end
+        if first is not None:
+            longest = max(longest, (last if may_idle and at - last > 1000 else done) - first)
+        longest, first = max(longest, done - at), None
+    return longest
+
+
+@pytest.mark.parametrize("steady", [True, False])
+def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
+    verdicts = set()
+    for seed in range(300):
+        rng = random.Random(seed)
+        attempts, at, shard, down = [], 0, "s1", set()
+        for _ in range(60):
+            at += rng.choice((2, 50, 200, 200, 700, 1500))
+            shard = rng.choice([*SHARD_KEYS]) if rng.random() < 0.2 else shard
+            down = {*rng.sample([*SHARD_KEYS], rng.randint(0, 3))} if rng.random() < 0.1 else down
+            attempts.append((at, shard, shard not in down))
+        used = sorted({shard for _, shard, _ in attempts})
+        overall = longest_outage_ms(attempts, at + 1, may_idle=not steady)
+        by_shard = {
+            s: longest_outage_ms(
+                [a for a in attempts if a[1] == s], at + 1, may_idle=not steady or len(used) > 1
+            )
+            for s in used
+        }
+        checker = Availability(8, keys_of=lambda op: [op.value[0]], steady=steady)
+        verdict = checker.check(sharded(attempts))
+        assert verdict.evidence["longest_outage_s"] == overall / 1000, seed
+        measured = verdict.evidence["longest_outage_s_by_shard"]
+        assert measured == {s: ms / 1000 for s, ms in by_shard.items()}, seed
+        assert verdict.valid is (max(overall, *by_shard.values()) <= 8000), seed
+        verdicts.add(verdict.valid)
+    assert verdicts == {True, False}
