@@ -17,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, Protocol, runtime_checkable
 
+from harness.checkers.replica_lag import ReplicaLag
 from harness.history.events import (
     Compared,
     Event,
@@ -30,7 +31,9 @@ from harness.history.operations import Op, Pair
 from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
 
-RISK_NS: Final = 10**9  # what a primary acknowledged so shortly before its end may be nowhere else
+# A write may be unreplicated if it was acknowledged this shortly before the primary stopped, or
+# before a sample first showed the replica to be behind.
+RISK_NS: Final = 10**9
 BUS: Final = "/bus"  # ends the names of the ends of a link of the cluster bus
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
@@ -192,14 +195,32 @@ def _failovers(recorded: Recorded, workload: Acting) -> list[Change] | None:
         return None
     if all(len(its) == 1 for its in terms.values()):
         return []
-    writes = _Writes(recorded, workload)
+    writes, lag = _Writes(recorded, workload), ReplicaLag(recorded)
     found = []
     for shard, its in terms.items():
         for i, ((_, old), (since, new)) in enumerate(pairwise(its)):
             again = next((at for at, node in its[i + 2 :] if node == old), recorded.ended_at + 1)
-            at_risk = writes.at_risk(old, since, again)
+            start = min(lag.behind_since(new, old, since), writes.end_of(old, since)) - RISK_NS
+            at_risk = sum(
+                writes.count(node, max(start, first), until, read_after=since)
+                for node, first, until in _missed_terms(its[: i + 1], new, again)
+            )
             found.append(Change(shard=shard, old=old, new=new, at_s=since / 1e9, at_risk=at_risk))
     return sorted(found, key=lambda change: change.at_s)
+
+
+def _missed_terms(
+    terms: Sequence[tuple[int, str]], replica: str, until: int
+) -> Iterator[tuple[str, int, int]]:
+    """Yield (primary, start, end) for the terms since a replica was last the primary itself. A
+    replica that is cut off through several failovers lacks the writes of several primaries."""
+    for i in reversed(range(len(terms))):
+        since, node = terms[i]
+        if node == replica:
+            return
+        # A primary may acknowledge writes before its term is noted, during the previous term.
+        yield node, terms[i - 1][0] if i else 0, until
+        until = since
 
 
 class _Writes:
@@ -223,23 +244,25 @@ class _Writes:
         for its in self._by_node.values():
             its.sort(key=_acknowledged)
 
-    def at_risk(self, old: str, since: int, again: int) -> int:
-        """Return how many writes were at risk when `old` was replaced at `since`, until it became
-        the primary `again`: those that it acknowledged later, or up to `RISK_NS` before its end.
-        That was its last acknowledgement if writes failed since then, else the failover."""
+    def end_of(self, old: str, replaced_at: int) -> int:
+        """Return when a replaced primary stopped serving: at its last acknowledgement if writes
+        failed after that, else at the failover."""
         its = self._by_node.get(old, [])
-        before = bisect_left(its, since, key=_acknowledged)
+        before = bisect_left(its, replaced_at, key=_acknowledged)
         if not before:
-            end = since
-        else:
-            end = _acknowledged(its[before - 1])
-            tried = bisect_right(self._failed, end)
-            if tried == len(self._failed) or self._failed[tried] > since:
-                end = since
-        first = bisect_left(its, end - RISK_NS, key=_acknowledged)
-        last = bisect_left(its, again, key=_acknowledged)
+            return replaced_at
+        last = _acknowledged(its[before - 1])
+        tried = bisect_right(self._failed, last)
+        failed = tried < len(self._failed) and self._failed[tried] <= replaced_at
+        return last if failed else replaced_at
+
+    def count(self, node: str, start: int, end: int, *, read_after: int) -> int:
+        """Return how many writes a node acknowledged in an interval to keys that were read after
+        `read_after`, so that their loss would have been seen."""
+        its = self._by_node.get(node, [])
+        first, last = (bisect_left(its, time, key=_acknowledged) for time in (start, end))
         return sum(
-            any(self._read_at.get(key, -1) > since for key in self._keys_of(p.invoke))
+            any(self._read_at.get(key, -1) > read_after for key in self._keys_of(p.invoke))
             for p in its[first:last]
         )
 

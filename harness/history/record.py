@@ -197,8 +197,9 @@ class Acted(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 class Change(msgspec.Struct, kw_only=True):
     """A failover: another node became the primary of a shard, `at_s` seconds after the clients
-    began. `at_risk`: writes that the old primary acknowledged shortly before, or later, and whose
-    keys were read after it; a loss of them would have been seen."""
+    began. `at_risk`: writes that were acknowledged while the new primary was behind, shortly
+    before the failover, or by the old primary after it, and whose keys were read later; a loss of
+    them would have been seen."""
 
     shard: str
     old: str
