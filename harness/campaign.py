@@ -13,6 +13,7 @@ import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from harness.checkers.claims.promises import applicable
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.history.files import read_history
@@ -134,7 +135,7 @@ def _judged(folder: Run) -> Judged:
     record = whole(folder.read_record())
     recorded, warnings = _recorded(folder, record)
     workload = workload_of(record)
-    results = judge_recorded(recorded, record, workload, warnings)
+    results = judge_recorded(recorded, applicable(record, recorded), workload, warnings)
     return Judged(folder, record, recorded, results, workload)
 
 

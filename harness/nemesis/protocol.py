@@ -13,7 +13,7 @@ import random
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, get_args, runtime_checkable
 
 from harness.environments.protocol import Environment
 from harness.nemesis.system import System
@@ -54,6 +54,12 @@ class Traits:
     moves_slots: bool = False
     widens: bool = False
     preloads: bool = False
+
+    @property
+    def known_to_disturb(self) -> frozenset[Disturbance]:
+        """`disturbs`, or nothing if that lists everything. A fault with an unknown effect, such as
+        a command of the user's, declares everything so that it is never left out as harmless."""
+        return frozenset() if self.disturbs >= set(get_args(Disturbance)) else self.disturbs
 
     @property
     def harms(self) -> list[str]:

@@ -75,7 +75,7 @@ def _promises(run: RunContext) -> dict[str, Promise]:
     target = run.target
     if not isinstance(target, MakesPromises):
         return {}
-    found = {f.name: target.promise_under(f.name, f.traits.disturbs) for f in run.faults}
+    found = {f.name: target.promise_under(f.name, f.traits.known_to_disturb) for f in run.faults}
     return {name: promise for name, promise in found.items() if promise is not None}
 
 

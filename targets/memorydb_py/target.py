@@ -130,7 +130,9 @@ class MemoryDB(OperatorCommands):
         return self.parts.engine(here)
 
     @staticmethod
-    def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise:
+    def promise_under(fault: str, disturbs: Collection[Disturbance]) -> Promise | None:
+        if not disturbs:  # the fault may do anything, such as FLUSHALL
+            return None
         if fault == "clock-freeze":
             return Promise("a lease is measured by a clock that must run", binds=False)
         return Promise("primaries are linearizable, and nothing that was acknowledged is lost")

@@ -15,6 +15,7 @@ _SYNCED: Final = Promise(
     "and two while the disk is busy"
 )
 _EXPIRY: Final = Promise("keys expire by the wall clock of the primary, however wrong that is")
+_STALLED: Final = Promise("a server that stalls keeps its data, and its role unless it is replaced")
 BY_FAULT: Final[Mapping[str, Promise]] = {
     "failing-sync": Promise(
         "a server ends, or refuses writes, when a sync fails, but trusts the next one", binds=False
@@ -27,6 +28,13 @@ BY_FAULT: Final[Mapping[str, Promise]] = {
     "slow-disk": _SYNCED,
     "stalled-disk": _SYNCED,
     "rewrite": Promise("a rewrite loses nothing, whenever it ends"),
+    # These end no process and promote no replica, so the guarantee for their kind does not apply.
+    "pause": _STALLED,
+    "client-pause": _STALLED,
+    "debug-sleep": _STALLED,
+    "config-set": Promise("a server may refuse writes or sync later, but keeps what it holds"),
+    "move-slots": Promise("a slot migration loses no key, and each key is at one node at a time"),
+    "move-replica": Promise("a replica takes the data of its new primary, and drops its own"),
 }
 BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
     "wall-clock": _EXPIRY,

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness import campaign
-from harness.history.record import Plan, PlannedFault, Promise
+from harness.checkers.claims.promises import applicable
+from harness.history.events import FaultBegan, NodeRole, ProcessEnded, RolesSeen, What
+from harness.history.record import Asked, Plan, PlannedFault, Promise
 from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.results import Run
 from harness.spec import Spec
 from targets.replicated import promises
+from tests.checkers.test_scope import OF_A_SET, noted
+from tests.conftest import server
+from tests.support.claims import record
 
 
 def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
@@ -78,3 +85,67 @@ def test_everysec_keeps_its_bound_however_long_the_power_is_off(tmp_path: Path) 
     loss = campaign.judge(Run(tmp_path / "run")).results.claims["loss"]
     assert loss.valid is True, loss.why
     assert len(loss.evidence["losses"]) == 3
+
+
+COMMANDS = {"mine": "begin=true;heal=true;probe=true"}
+
+
+@pytest.mark.parametrize("target", names("harness.targets"))
+def test_no_target_guarantees_anything_under_a_command_of_the_users(target: str) -> None:
+    traits = catalogue.fault("mine", COMMANDS).traits
+    assert load("harness.targets", target).promise_under("mine", traits.known_to_disturb) is None
+    assert all(f.traits.known_to_disturb == f.traits.disturbs for f in catalogue.every())
+
+
+def roles(*states: tuple[str | None, str]) -> RolesSeen:
+    return RolesSeen(changes=[NodeRole(since=0, node="n1", role=r, history=h) for r, h in states])
+
+
+@pytest.mark.parametrize(
+    ("event", "explains"),
+    [
+        (roles(("primary", "a")), False),
+        (roles(("primary", "a"), (None, ""), ("primary", "a")), False),  # paused
+        (roles(("primary", "a"), ("replica", "b"), ("primary", "c")), False),  # failovers
+        (roles(("primary", "a"), (None, ""), ("primary", "b")), True),
+        (roles(("primary", ""), (None, ""), ("primary", "")), True),
+        (ProcessEnded(process="n1", what="killed"), True),
+    ],
+)
+def test_missing_persistence_explains_a_users_fault_only_if_a_server_ended(
+    event: What, explains: bool
+) -> None:
+    made = replace(
+        record(fault_commands=COMMANDS), volatile="no AOF", asked=Asked(harms={"mine": ["memory"]})
+    )
+    assert (applicable(made, noted(OF_A_SET, event)).volatile is not None) is explains
+    with_kill = replace(made, asked=Asked(harms={"mine": ["memory"], "kill": ["memory"]}))
+    assert applicable(with_kill, noted(OF_A_SET, event)).volatile == "no AOF"
+
+
+def test_the_guarantee_for_a_skipped_fault_is_not_quoted() -> None:
+    made = replace(record(), asked=Asked(under={"kill": Promise("a"), "slow": Promise("b")}))
+    run = noted(OF_A_SET, FaultBegan(fault="kill", skipped="no primary"), FaultBegan(fault="slow"))
+    assert list(applicable(made, run).asked.under) == ["slow"]
+
+
+@pytest.mark.real
+def test_a_flush_by_the_user_is_explained_by_neither_clocks_nor_persistence(tmp_path: Path) -> None:
+    flush = tmp_path / "flush.py"
+    flush.write_text(
+        "import os, socket\n"
+        "host, port = os.environ['HARNESS_PRIMARY'].rsplit(':', 1)\n"
+        "link = socket.create_connection((host, int(port)))\n"
+        "link.sendall(b'FLUSHALL\\r\\n')\n"
+        "link.recv(9)\n"
+    )
+    spec = Spec(
+        target="redis", binary=str(server("redis-7.0", "valkey-9.1")), nodes=1, workload="set",
+        rate=100, time_limit_s=1.5,
+        fault_commands={"mine": f"begin={sys.executable} {flush};heal=true;probe=false"},
+    )  # fmt: skip
+    plan = Plan(faults=(PlannedFault(at_s=0.5, fault="mine", arguments={}, until_s=0.8),))
+    campaign.execute(spec, Run(tmp_path / "run"), plan=plan)
+    results = campaign.judge(Run(tmp_path / "run")).results
+    assert (results.valid, results.by_settings) == (False, False)
+    assert not [each for each in results.warnings if "promised" in each or "persistence" in each]

@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from msgspec import structs
 
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.events import NodeRole, ProcessEnded, RolesSeen
 from harness.history.operations import History
-from harness.history.record import Promise
+from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 
 CLAIM = "promised"
@@ -49,3 +50,37 @@ def within_promises(
     )
     rest = {n: structs.replace(v, judged=False) if n in broken else v for n, v in claims.items()}
     return {CLAIM: Verdict(valid=UNKNOWN, why=why), **rest}
+
+
+def applicable(record: RunRecord, recorded: Recorded) -> RunRecord:
+    """Return the record of a run without the explanations that do not apply to its history.
+
+    The record is written before the run, from the planned faults. A guarantee explains nothing if
+    its fault was always skipped. A lack of persistence explains nothing if only commands of the
+    user's could have ended a server, and no server is known to have ended."""
+    if record.asked is None:
+        return record
+    injected = {b.what.fault for b, _ in recorded.events.faults() if b.what.skipped is None}
+    under = {kind: promise for kind, promise in record.asked.under.items() if kind in injected}
+    asked = structs.replace(record.asked, under=under)
+    record = structs.replace(record, asked=asked)
+    ending = {kind for kind, harmed in asked.harms.items() if "memory" in harmed}
+    if ending and ending <= record.spec.fault_commands.keys() and not _server_ended(recorded):
+        return structs.replace(record, volatile=None)
+    return record
+
+
+def _server_ended(recorded: Recorded) -> bool:
+    """Return whether a server exited, or a primary came back with another replication id. A server
+    without such ids counts as restarted if it stopped replying."""
+    last: dict[str, NodeRole] = {}
+    for event in recorded.events.of(RolesSeen):
+        for now in event.what.changes:
+            before = last.get(now.node)
+            if before is not None and before.role == "primary":
+                new_id = now.role == "primary" and now.history != before.history
+                if new_id or (now.role is None and not before.history):
+                    return True
+            if now.role is not None:
+                last[now.node] = now
+    return bool(recorded.events.of(ProcessEnded))
