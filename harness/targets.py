@@ -271,7 +271,8 @@ class MakesPromises(Target, Protocol):
     """A target that says what it promises under faults. Of any other all claims are judged."""
 
     def promise_under(self, fault: str, disturbs: Collection[Disturbance], /) -> Promise | None:
-        """Return that for a kind of fault; None if it says nothing, and is judged as usual."""
+        """Return the guarantee under a kind of fault, or None to be checked as usual. `disturbs`
+        is empty if the effect of the fault is unknown, as for --fault-command."""
         ...
 
 
@@ -388,10 +389,13 @@ def bugs_of(target: str) -> Mapping[str, str]:
     return found
 
 
-def hunting_of(target: str) -> Hunting:
-    """Return how bugs of a target are hunted: as its class says in `hunting`, which any may have.
-    Raises `UsageError` for an unknown target."""
-    found: Hunting = getattr(load("harness.targets", target), "hunting", Hunting())
+def hunting_of(target: str, program: str | None = None) -> Hunting:
+    """Return the `hunting` attribute of a target's class, or the default. `program`: the value of
+    --command, whose server has its own options and weaknesses. Raises `UsageError`."""
+    kind = load("harness.targets", target)
+    if program is not None:
+        kind = getattr(kind, "by_command", kind)
+    found: Hunting = getattr(kind, "hunting", Hunting())
     return found
 
 

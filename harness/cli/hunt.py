@@ -19,7 +19,7 @@ from harness.cli.run import given_spec, read_application, read_faults, read_logi
 from harness.cli.text import RESULTS, LiveLine, shown
 from harness.errors import Interrupted, UsageError
 from harness.history.sentences import counted
-from harness.hunt.draws import Draws
+from harness.hunt.draws import NOWHERE, Draws
 from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers, workers
 from harness.hunt.groups import CRASHED, Group
@@ -29,6 +29,7 @@ from harness.registry import load
 from harness.report.overview import write_overview
 from harness.results import plan_run
 from harness.results.listing import entries
+from harness.running.assembly import assemble
 from harness.spec import Spec, parse_concurrency
 
 USUAL_S = 600.0
@@ -130,12 +131,29 @@ def _asked(*, seed: int | None, concurrency: str, **given: Any) -> Asked:
     read_application(given)
     spec = given_spec(secrets.randbelow(2**31) if seed is None else seed, **given)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
-    target = load("harness.targets", spec.target)
-    if given["environment"] is None and spec.environment == "local" and hasattr(target, "hunting"):
+    if given["environment"] is None and spec.environment == "local" and _can_simulate(spec):
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
     simulated: bool = load("harness.environments", spec.environment).simulated
     return Asked(spec=spec, fixed=_fixed(spec), simulated=simulated)
+
+
+def _can_simulate(spec: Spec) -> bool:
+    """Return whether a hunt can run in the simulator. Targets do not declare that: a target that
+    needs real processes refuses the simulated environment when it is constructed."""
+    if spec.is_recorded or spec.fault_commands:  # the user's programs need real servers
+        return False
+    if not hasattr(load("harness.targets", spec.target), "hunting"):
+        return False
+    probe = Spec(
+        target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,
+        program=spec.program, options=spec.options,
+    )  # fmt: skip
+    try:
+        assemble(probe, NOWHERE)
+    except UsageError:
+        return False
+    return True
 
 
 def _fixed(spec: Spec) -> list[str]:

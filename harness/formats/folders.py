@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,14 @@ from harness.history.compressed import plain_name
 
 # Beside its history, Jepsen writes these; then the other files there are no histories.
 _OF_JEPSEN: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
+# The state file of each command that makes many runs: a field that tells it from a history of the
+# same name, and the other files that the command writes beside its runs.
+_STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
+    "hunt.json": ("asked", ("runs.jsonl", "index.html", "*/again.txt", "*/test_*")),
+    "matrix.json": ("matrices", ("failed.json", "index.html")),
+    "selftest.jsonl": ("bug", ()),
+    "bench.json": ("plan", ("bench.html",)),
+}
 
 
 def is_run(folder: Path) -> bool:
@@ -25,8 +34,10 @@ def is_run(folder: Path) -> bool:
 def histories(folder: Path, format_name: str | None = None) -> list[Path]:
     """Return the histories in a folder and those below it, in order: each folder of a run, the one
     history of each run of Jepsen, and each other file whose suffix is that of a format; with
-    `format_name` each other file."""
+    `format_name` each other file. The state files of hunts, matrices, self-tests and benchmarks
+    are not histories."""
     found: list[Path] = []
+    state_files: set[Path] = set()
     for root, folders, files in os.walk(folder):
         here = Path(root)
         if is_run(here):
@@ -35,6 +46,8 @@ def histories(folder: Path, format_name: str | None = None) -> list[Path]:
             continue
         folders[:] = sorted(name for name in folders if not name.startswith("."))
         named = [here / name for name in sorted(files) if not name.startswith(".")]
+        state_files.update(_state_files(here, files))
+        named = [path for path in named if path not in state_files]
         known = [path for path in named if format_name is not None or _has_format(path)]
         own = [path for path in known if path.name.startswith("history.")]
         if own and not _OF_JEPSEN.isdisjoint(files):
@@ -42,6 +55,15 @@ def histories(folder: Path, format_name: str | None = None) -> list[Path]:
             folders.clear()
         found += known
     return found
+
+
+def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
+    """Yield the files that the harness wrote beside the runs in a folder. `names`: its files."""
+    for name, (field, patterns) in _STATE_FILES.items():
+        if name in names and f'"{field}":' in head(folder / name):
+            yield folder / name
+            for pattern in patterns:
+                yield from folder.glob(pattern)
 
 
 def _has_format(path: Path) -> bool:

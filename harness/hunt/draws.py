@@ -14,6 +14,7 @@ In a simulation half of these vary an earlier run that has reached rare points, 
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -94,7 +95,7 @@ class Draws:
     def __init__(self, target: str, seed: int, given: Mapping[str, Any] = {}) -> None:
         """`given`: fields that all specifications have; of `options`, those that it names. Raises
         `UsageError` if such a target can't be run there."""
-        self._hunting = hunting_of(target)
+        self._hunting = hunting_of(target, given.get("program"))
         self._given = {"target": target, "environment": "simulated", **given}
         self._rng = stream(seed, "draws")
         self._seed = seed  # of the next specification
@@ -106,11 +107,7 @@ class Draws:
         self._pace = lengths.pace_for(self._hunting, self._given)
         waits = WAITS if self._given["environment"] == "simulated" else REAL_WAITS
         self._settings = {**SETTINGS, **waits, **self._hunting.settings}
-        try:
-            self._possible = self._places()
-        except UsageError:  # options that are given may not go with those of the pace
-            self._pace = None
-            self._possible = self._places()
+        self._possible = self._places_with_accepted_options()
         self._trials = self._fitting_trials()
         self._strongest = self._greetings()
         self._drawn: Counter[str] = Counter()  # how often each choice was made
@@ -145,6 +142,16 @@ class Draws:
         raise refused
 
     # --- what is possible
+
+    def _places_with_accepted_options(self) -> Mapping[str, Sequence[Fields]]:
+        """Return `_places`, after dropping the hunt's own options if the target refuses them."""
+        with contextlib.suppress(UsageError):
+            return self._places()
+        self._pace = None  # its options may conflict with the user's
+        with contextlib.suppress(UsageError):
+            return self._places()
+        self._hunting = replace(self._hunting, options={}, domains={})  # running servers take none
+        return self._places()
 
     def _places(self) -> Mapping[str, Sequence[Fields]]:
         """Return the faults that are possible here, each with the changes of the usual settings

@@ -10,9 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from harness.cli import hunt
 from harness.cli.commands import run_command
+from harness.formats.folders import histories
+from harness.hunt.draws import Draws
+from harness.hunt.engine import Found
 from harness.hunt.groups import _marker, _regression_test
 from harness.results import Run
+from harness.spec import Spec
+from tests.conftest import server
 
 BUG = "reply-before-commit"
 HUNT = ["hunt", "--target", "memorydb", "--bug", BUG, "--workload", "register", "--nemesis",
@@ -132,3 +138,69 @@ def test_a_regression_test_gives_each_option_as_it_was() -> None:
                  'fault_command=[("mine", "begin=x")]'):  # fmt: skip
         assert f"    {line},\n" in text
     assert "/a/plan.json" not in text
+
+
+COMMAND = "--command 'BINARY --bind {host} --port {port}'"
+
+
+@pytest.mark.parametrize(
+    ("options", "environment"),
+    [
+        ("--target redis", "local"),
+        ("--target redis --binary BINARY", "local"),
+        ("--target valkey --binary BINARY", "local"),
+        ("--target sentinel", "local"),
+        ("--target cluster --binary BINARY", "local"),
+        (COMMAND, "local"),
+        (f"{COMMAND} --env local", "local"),
+        ("--target memorydb --application true", "local"),
+        ("--target memorydb", "simulated"),
+        ("--target redis-model", "simulated"),
+    ],
+)
+def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
+    monkeypatch: pytest.MonkeyPatch, options: str, environment: str
+) -> None:
+    specs: list[Spec] = []
+
+    def plan_only(found: Found, *_: object) -> Found:
+        draws = Draws(found.asked.spec.target, 1, found.asked.given)
+        specs.extend(draws.next() for _ in range(3))
+        return found
+
+    monkeypatch.setattr(hunt, "_hunt", plan_only)
+    words = shlex.split(options.replace("BINARY", str(server("redis-7.0"))))
+    run_command(["hunt", "--at-once", "1", *words])
+    assert [spec.environment for spec in specs] == [environment] * 3
+    assert not any(spec.options for spec in specs if spec.program)
+
+
+def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("targets.replicated.vanilla.with_replicas", lambda given, _: given)
+    given = {"environment": "external", "addresses": "/nonexistent/redis.sock"}
+    assert Draws("redis", 1, given).next().options == {}
+
+
+def test_other_commands_take_a_results_folder_with_a_hunt_and_a_matrix(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command([*HUNT, "--runs", "1", "--no-shrink", "--at-once", "1"]) == 1
+    matrix = "--target redis-model -- --env simulated --time-limit 1 --rate 200"
+    assert run_command(["matrix", *matrix.split()]) == 0
+    (state,) = folder.glob("results/matrix/2*/matrix.json")
+    state.with_name("failed.json").write_text("[]")
+    (found,) = folder.glob("results/hunt/2*/*/found")
+    found.with_name("test_linearizable.json").write_text('{"plan": []}')  # as after shrinking
+    capsys.readouterr()
+    assert run_command(["check", "--json", "results"]) == 1
+    assert len(capsys.readouterr().out.splitlines()) == 2
+    assert len(histories(folder / "results", "edn")) == 2
+    assert run_command(["compare", "results", "results"]) == 0
+    assert run_command(["report", str(found)]) == 0
+
+
+def test_a_history_is_not_skipped_for_its_name(folder: Path) -> None:
+    line = '{"process": 0, "type": "invoke", "f": "write", "value": 1}'
+    for name, text in {"hunt.json": f"[{line}]", "runs.jsonl": line}.items():
+        (folder / name).write_text(text)
+    assert [path.name for path in histories(folder)] == ["hunt.json", "runs.jsonl"]
