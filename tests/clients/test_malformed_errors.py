@@ -159,7 +159,7 @@ def test_discovery_reports_the_error() -> None:
                 client.execute_command("ROLE", i)
 
     def reply_to(command: list[bytes]) -> bytes:
-        return errors[int(command[1])] if command[0] == b"ROLE" else b"+OK\r\n"
+        return errors[int(command[1]) if command[0] == b"ROLE" else 0]  # also for HELLO
 
     async def main() -> None:
         async with serving(reply_to) as address:
