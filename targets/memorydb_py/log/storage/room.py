@@ -24,9 +24,10 @@ class Room:
         """Return whether the disk takes writes; after a failed one this is tried."""
         if self.refused is not None:
             try:
-                if PROBE not in self._disk.names():  # else it could not be removed
+                try:
                     self._disk.append(PROBE, bytes(_PROBE_BYTES))
-                self._disk.remove(PROBE)
+                finally:  # a partial probe would take the space that `meta` needs
+                    self._disk.remove(PROBE)
             except OSError:
                 return False
             self.refused = None

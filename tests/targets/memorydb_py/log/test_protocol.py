@@ -317,12 +317,15 @@ def test_a_flipped_bit_is_detected_logged_and_survived() -> None:
         Logs(seed).run(scenario)
 
 
-def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none() -> None:
+@pytest.mark.parametrize("free", range(440, 560, 15))
+def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> None:
+    """Also if the space that is left suffices for a vote, but not for a record."""
+
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
         full = logs.leader()
         disk = logs.world.disk(full)
-        disk.capacity = sum(disk.size(n) for n in disk.names()) + 500
+        disk.capacity = sum(disk.size(n) for n in disk.names()) + free
         for i in range(30):
             last = await appended(logs, last, b"%d" % i)
         assert logs.leader() != full
