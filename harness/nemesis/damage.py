@@ -25,8 +25,10 @@ from harness.targets import HasLog, Target
 
 DAMAGES = (CanDamage, "can't damage files")
 PLACES = 1 << 20
-# In the log of a start: a file that it has removed unread, or whose last record it took for torn.
-UNSEEN = re.compile(r"(\S+) (?:is obsolete|has lost only its last record)")
+# In the log of a start: a file in which it found damage; and one that it removed unread, or whose
+# end was torn, so that the flipped bit may not have been in any record.
+NOTICED = re.compile(r"(\S+) is damaged at byte")
+UNSEEN = re.compile(r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote the trailer)")
 
 
 class DamageArguments(WipeArguments):
@@ -85,12 +87,13 @@ class Damaged(Wiped):
     logs: LaterLogs
 
     async def heal(self) -> Effect:
-        """Restart the process, and see whether it says that its data was damaged. A file that it
-        was about to remove when it was killed is no data, and nobody can tell damage of the last
-        record from a torn write: that record may be most of a young file."""
+        """Restart the process, and check that it reports the damage. The fault had no effect if the
+        bit was in a file that was about to be removed, or may have been in a torn write."""
         effect = await super().heal()
         log = (await self.logs.read()).get(self._process, "")
-        if any(self.did["file"].endswith(name) for name in UNSEEN.findall(log)):
-            return Effect(effective=False, measured=effect.measured)
+        file = self.did["file"]
         noticed = any(text in log for text in self._system.target.damage)
+        noticed = noticed or file.endswith(tuple(NOTICED.findall(log)))
+        if not noticed and file.endswith(tuple(UNSEEN.findall(log))):
+            return Effect(effective=False, measured=effect.measured)
         return Effect(effect.effective, {**effect.measured, "noticed": noticed})

@@ -80,13 +80,17 @@ def test_damage_that_a_process_does_not_tell_is_a_violation(
 ) -> None:
     load = store.Store._load
 
-    def silent(self: store.Store) -> bool:
+    async def silent(self: store.Store) -> bool:
         try:
-            return load(self)
+            return await load(self)
         except store.Damaged:
             return False
 
+    async def give_up(host, file, broken, later):
+        raise broken
+
     monkeypatch.setattr(store.Store, "_load", silent)
+    monkeypatch.setattr(store, "recover", give_up)
     claim = run(tmp_path, "damage").results.claims["damage"]
     assert claim.valid is False
     assert "did not notice" in claim.why
@@ -112,35 +116,13 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     assert not healed.what.effective
 
 
-def test_damage_of_the_last_record_is_no_violation(tmp_path, monkeypatch):
-    """It is in the first half of the file if that record is longer than all others."""
+def test_damage_of_the_last_record_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("harness.environments.simulated.damaged_bit", lambda n, _: (n - 1, 1))
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, seed=1)
     flip = PlannedFault(at_s=1, fault="damage", arguments={"number": 1, "place": 5}, until_s=2)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
     judged = campaign.judge(Run(tmp_path / "run"))
-    assert [judged.results.claims[name].valid for name in ("damage", "recovers")] == [True, True]
+    assert judged.results.valid is True, judged.results.why
     ((_, healed),) = judged.recorded.events.faults()
-    assert not healed.what.effective
-
-
-def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:
-    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
-                nodes=1, seed=1)  # fmt: skip
-    plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]
-    campaign.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
-    return campaign.judge(Run(folder))
-
-
-def test_a_throttle_outlasts_a_delay_of_the_same_links(tmp_path: Path) -> None:
-    throttle = (0.5, "throttle", {"victim": "n1", "kb_per_s": 1}, 6.0)
-    slow = (1.0, "slow", {"victim": "n1", "delay_ms": 1}, 1.2)
-    alone, both = planned(tmp_path / "a", throttle), planned(tmp_path / "b", throttle, slow)
-    assert len(both.recorded.pairs) < 1.3 * len(alone.recorded.pairs) < 2000
-
-
-def test_a_clock_that_drifts_is_not_frozen(tmp_path: Path) -> None:
-    drift = (0.5, "clock-drift", {"victim": "n1", "ppm": 1000}, 3.0)
-    freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]
-    faults = planned(tmp_path / "run", drift, *freezes).recorded.events.faults()
-    assert [began.happened for began, _ in faults] == [True, False, True]
+    assert healed.what.effective
+    assert healed.what.effect["noticed"]

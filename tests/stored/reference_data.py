@@ -32,7 +32,7 @@ from harness.environments.ports import Ports
 from tests.stored import SAFELY
 
 HERE = Path(__file__).parent
-RELEASES = ("d120ed1", "8f14c01")
+RELEASES = ("d120ed1", "8f14c01", "c9740fa9")
 AZS = ("az1", "az2", "az3")
 EVERY = 40  # entries between snapshots
 YEAR_2100_MS = 4_102_444_800_000

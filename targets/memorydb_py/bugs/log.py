@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from targets.bugs import Bugs, Hit, Right
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.log.messages import Propose, Record, Refusal
+from targets.memorydb_py.log.messages import Propose, Record, Refusal, Vote
 from targets.memorydb_py.log.raft.leader import Leader
+from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.serving.feeds import Feed, Feeds
 from targets.memorydb_py.log.serving.proposals import Proposals
 from targets.memorydb_py.log.session.requests import Requests
@@ -111,3 +112,13 @@ def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
         leader._quorum = quorum
     if leader._commit.index > before:
         hit()
+
+
+@BUGS.replaces(Terms, "_is_new_enough")
+def damaged_records_forgotten(right: Right, hit: Hit, terms: Terms, vote: Vote) -> bool:
+    """An AZ whose records were damaged votes as if it had never acknowledged them."""
+    index = terms._store.index
+    is_new_enough = (vote.last_term, vote.last_index) >= (index.term_at(index.last), index.last)
+    if is_new_enough and not right(terms, vote):
+        hit()
+    return is_new_enough

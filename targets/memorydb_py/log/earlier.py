@@ -1,8 +1,9 @@
-"""What lies in an AZ's folder when it starts: files of format 1 become those of today.
+"""What lies in an AZ's folder when it starts: files of format 1 become those of format 2.
 
 Format 1, first written by d120ed1, is a folder with one log, in files `meta` and `segment-…`. In
 format 2, first written by 8f14c01, a folder has several logs, and the names of files begin with
-that of their log, as in `s1-meta`. The contents are the same.
+that of their log, as in `s1-meta`. The contents are the same; `storage.migration` then converts
+them to format 3.
 
 So the log of format 1 becomes the log `s1` by renaming, its segments first and `meta` last, each
 step durable before the next. As long as there is a `meta`, some of its segments may have their new

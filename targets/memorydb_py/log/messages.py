@@ -271,8 +271,9 @@ class StatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=19):
 
 
 class Status(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """The state of a log's AZ. `member`: whether it is a voting member. `commit`: the n of the last
-    entry that it knows to be committed; `trimmed`: that of the last one that it has dropped."""
+    """The state of a log's AZ. `member`: whether it is a voting member that needs no repair.
+    `commit`: the n of the last entry that it knows to be committed; `trimmed`: that of the last one
+    that it has dropped."""
 
     member: bool
     leads: bool

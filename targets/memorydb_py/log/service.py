@@ -265,7 +265,8 @@ class Service:
     def _status(self) -> Status:
         terms, trimmed = self._replica.terms, self._store.base.last
         commit = self._replica.commit.id.n
-        return Status(terms.is_member, terms.leads, terms.current, commit, trimmed)
+        member = terms.is_member and not self._store.needs_repair
+        return Status(member, terms.leads, terms.current, commit, trimmed)
 
     def _serve(self, connection: Connection, message: Message) -> None:
         """Handle a message of a node."""

@@ -1,11 +1,12 @@
 """The durable state of an AZ: the log's records, its term and its vote.
 
 Records are appended, and one fsync makes all durable that were written while the one before was
-under way. After damage the whole store is set aside, and the AZ counts as wiped. A store removes
-and renames only its own files, as others may share the folder.
+under way. Damaged records are fetched again from a leader. If damage hides which records there
+were, the whole store is set aside, and the AZ counts as wiped. A store removes and renames only its
+own files, as others may share the folder.
 
 `storage/` has the parts: `segments` are the files, `index` is what memory has of them, `meta` the
-rest.
+rest; `recovery` and `migration` run at a start.
 """
 
 from __future__ import annotations
@@ -22,12 +23,13 @@ from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import MEMBERS, Base, Record
 from targets.memorydb_py.log.storage.index import Index
 from targets.memorydb_py.log.storage.meta import META, NEW_META, Meta, MetaFile
+from targets.memorydb_py.log.storage.migration import is_copy, migrate
 from targets.memorydb_py.log.storage.records import Damaged, decode, encode
+from targets.memorydb_py.log.storage.recovery import DAMAGED, recover
 from targets.memorydb_py.log.storage.room import PROBE, Room
-from targets.memorydb_py.log.storage.segments import SEGMENT, Segments, named
+from targets.memorydb_py.log.storage.segments import SEGMENT, BrokenRecord, Segments, named
 
 SEGMENT_BYTES = 16 << 20
-DAMAGED = "damaged-"  # how the names of files begin that were set aside
 
 
 class Store:
@@ -61,6 +63,12 @@ class Store:
         """The index of the last record."""
         return self.index.last
 
+    @property
+    def needs_repair(self) -> bool:
+        """Whether this AZ lacks records that it may have acknowledged. It does until it has them
+        again, or has a record of a later term, whose leader had every committed record."""
+        return (self.index.term_at(self.durable), self.durable) < self.meta.lost
+
     # --- opening
 
     async def open(self, *, create: bool) -> None:
@@ -68,7 +76,7 @@ class Store:
         `create`, else, and after damage, as that of a wiped AZ. Raises `Unreadable` and OSError.
         """
         try:
-            whole = self._load()
+            whole = await self._load()
         except Damaged as e:
             for name in self._own_names():
                 self._disk.rename(name, DAMAGED + name)
@@ -89,7 +97,7 @@ class Store:
         if self._segments:
             await self._segments.sync_found()
 
-    def _load(self) -> bool:
+    async def _load(self) -> bool:
         """Load the store; returns whether there is a complete one. Raises `Damaged`."""
         names = self._own_names()
         found = [name for name in names if SEGMENT.fullmatch(name)]
@@ -109,12 +117,24 @@ class Store:
                 self._host.log(f"log: {name} is obsolete: it is from before the base")
             else:
                 segments.append(name)
-        for number, name in enumerate(segments):
-            records = self._segments.load(name, self.last, last=name == segments[-1])
-            self.index.add(records, number, 0)
-        if not self.last and not self.meta.incarnation:
-            raise Damaged("all records are missing")  # an original member has the first one
+        if not segments:
+            self._check_not_empty()
+        await migrate(self._host, self.file, segments)
+        while segments:
+            name = segments.pop(0)
+            try:
+                records = self._segments.load(name, self.last)
+            except BrokenRecord as broken:
+                if not await recover(self._host, self.file, broken, segments):
+                    segments = []
+                records = self._segments.load(name, self.last)
+            self.index.add(records, len(self._segments) - 1, 0)
+        self._check_not_empty()
         return True
+
+    def _check_not_empty(self) -> None:
+        if not self.last and not self.meta.incarnation and not any(self.meta.lost):
+            raise Damaged("all records are missing")  # an original member has the first one
 
     def _own_names(self) -> list[str]:
         return [name for name in self._disk.names() if is_of_a_store(name)]
@@ -138,7 +158,7 @@ class Store:
     # --- records
 
     def record(self, index: int) -> Record:
-        """Return a record after the base. Damage ends the process, which restarts as a wiped AZ."""
+        """Return a record after the base. Damage ends the process; its next start recovers."""
         record = self.index.latest(index)
         if record is None:
             try:
@@ -196,7 +216,10 @@ class Store:
                 last = self.last
                 if last > self.durable:
                     await self._segments.sync()
-                    self.durable = last
+                    needed_repair, self.durable = self.needs_repair, last
+                    if needed_repair and not self.needs_repair:
+                        sometimes("an AZ repaired its log from a leader")
+                        self._host.log("log: repaired from the leader's log")
                     self._synced()
 
     def check_durable(self, index: int) -> None:
@@ -252,7 +275,7 @@ class Store:
 
 def is_of_a_store(name: str) -> bool:
     """Return whether this is the name of one of a store's files; those set aside are not."""
-    return name in (META, NEW_META, PROBE) or SEGMENT.fullmatch(name) is not None
+    return name in (META, NEW_META, PROBE) or bool(SEGMENT.fullmatch(name)) or is_copy(name)
 
 
 __all__ = ["META", "Damaged", "Meta", "Store", "decode", "encode", "is_of_a_store"]

@@ -48,7 +48,7 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
             logs.start(az)
             await asyncio.sleep(0.5)
             reports = [line for line in logs.lines[logged:] if line.startswith(az)]
-            assert any("damaged" in line or "a torn write" in line for line in reports), (
+            assert any("damaged" in line or "the trailer" in line for line in reports), (
                 names[0], at, reports,
             )  # fmt: skip
             # It is readmitted as a member and has copied the log.

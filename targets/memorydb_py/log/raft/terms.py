@@ -3,6 +3,10 @@
 A pre-vote comes before each election (section 9.6 of the dissertation), so that an AZ that was cut
 off does not depose a healthy leader when it returns. The time-outs are short, as a lease of the
 database must outlast an election. They are not random but differ by AZ, which is enough for three.
+
+An AZ that has lost records to damage may have acknowledged them, so it votes as if it still had
+them: only for a log that is at least as new. That holds for its own candidacy too, which then needs
+the votes of both other AZs.
 """
 
 from __future__ import annotations
@@ -98,12 +102,12 @@ class Terms:
         if not pre:
             self._store.file.check_vote(term, self._host.name)
         self._requested = (pre, term)
-        self._votes = {self._host.name: None}
         index = self._store.index
         vote = Vote(
             pre, term, self._host.name, self._store.meta.incarnation, index.term_at(index.last),
             index.last,
         )  # fmt: skip
+        self._votes = {self._host.name: None} if self._is_new_enough(vote) else {}
         for other in self._others:
             self._peers.send(other, vote)
 
@@ -145,11 +149,12 @@ class Terms:
     async def vote(self, vote: Vote, reply: Reply) -> None:
         """Answer a request for a vote, which is durable before it is sent."""
         store = self._store
-        last = store.index.last
         now = self._loop.time()
         eligible = (
-            self.is_member  # the candidate has checked its own membership
-            and (vote.last_term, vote.last_index) >= (store.index.term_at(last), last)
+            # Damage may have removed the record that names this AZ as a member. The candidate
+            # checks its own membership, and that of its voters.
+            (self.is_member or store.needs_repair)
+            and self._is_new_enough(vote)
             and vote.term >= self.current + vote.pre
         )
         if vote.pre:
@@ -173,6 +178,13 @@ class Terms:
             if granted:
                 store.file.check_vote(vote.term, vote.name)
         reply(VoteReply(vote.pre, vote.term, self.current, granted, store.meta.incarnation))
+
+    def _is_new_enough(self, vote: Vote) -> bool:
+        """Return whether a candidate's log is at least as new as every record that this AZ has, or
+        may have acknowledged before it was damaged."""
+        index = self._store.index
+        newest = max((index.term_at(index.last), index.last), self._store.meta.lost)
+        return (vote.last_term, vote.last_index) >= newest
 
     def _let_vote(self) -> None:
         """Begin no other election while one may be under way: candidate and voters save their votes

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import MEMBERS, Base, Record
-from targets.memorydb_py.log.storage.records import HEADER, members_of
+from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, members_of
 
 CACHE_BYTES = 32 << 20
 
@@ -57,7 +57,7 @@ class Latest:
             self._first += 1
 
     def _drop(self, index: int) -> None:
-        self._bytes -= HEADER.size + len(self.records.pop(index).payload)
+        self._bytes -= OVERHEAD_BYTES + len(self.records.pop(index).payload)
 
 
 class Index:
@@ -121,7 +121,7 @@ class Index:
     def add(self, records: Sequence[Record], segment: int, offset: int) -> None:
         """Add the next records, which follow each other in a segment."""
         for record in records:
-            size = HEADER.size + len(record.payload)
+            size = OVERHEAD_BYTES + len(record.payload)
             self._terms.append(record.term)
             self._epochs.append(record.epoch)
             self._lasts.append(record.last)

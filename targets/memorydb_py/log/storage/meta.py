@@ -2,8 +2,10 @@
 
 Raft needs the term and the vote in it; a store that may be wiped also its incarnation and the last
 members record that it knew to be committed. The base is here too, so that one rename moves it.
-`format` is a field at the same place in every release, so that each can refuse what a later one
-wrote; `earlier.py` has format 1.
+The file is a list with the number of its format at the same place in every release, so that each
+can refuse what a later one wrote. In formats 1 and 2 the fields precede that number. In format 3
+they follow it, and nils precede it: 8f14c01 ignores the number, and would take all records of
+format 3 for a torn write. The nils make it set the files aside instead.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ from targets.memorydb_py.log.messages import Base
 from targets.memorydb_py.log.storage.records import Damaged
 from targets.memorydb_py.log.storage.room import Room
 
-FORMAT = 2
+FORMAT = 3
+_FORMAT_AT = 5
 META = "meta"
 NEW_META = "meta-new"
 RETRY_S = 0.1
@@ -32,7 +35,8 @@ class Unreadable(Exception):
 
 class Meta(msgspec.Struct, array_like=True, frozen=True):
     """The contents of the file `meta`. `agreed`: the index of the last members record that is known
-    to be committed. `format`: releases that did not write it had format 2, or 1."""
+    to be committed. `format`: that of the segments. `lost`: (term, index) of the newest record that
+    this AZ may have acknowledged and then lost to damage."""
 
     incarnation: int
     term: int
@@ -40,6 +44,7 @@ class Meta(msgspec.Struct, array_like=True, frozen=True):
     agreed: int
     base: Base = Base()
     format: int = FORMAT
+    lost: tuple[int, int] = (0, 0)
 
 
 def read_meta(disk: Disk, name: str = META) -> Meta:
@@ -50,13 +55,15 @@ def read_meta(disk: Disk, name: str = META) -> Meta:
         if int.from_bytes(body[:4], "big") != zlib.crc32(body[4:]):
             raise Damaged(f"{name} is damaged")
         fields = msgspec.msgpack.decode(body[4:], type=list[Any])
-        at = Meta.__struct_fields__.index("format")
-        if len(fields) > at and fields[at] != FORMAT:
+        number = fields[_FORMAT_AT] if len(fields) > _FORMAT_AT else 2
+        if number == 2:  # or 1, which has the same contents
+            return msgspec.structs.replace(msgspec.convert(fields, Meta), format=2)
+        if number != FORMAT:
             raise Unreadable(
-                f"{name} is of format {fields[at]}, this release reads {FORMAT} and 1: start the "
+                f"{name} is of format {number}, this release reads 1 to {FORMAT}: start the "
                 "release that wrote it, or a later one"
             )
-        return msgspec.convert(fields, Meta)
+        return msgspec.convert(fields[_FORMAT_AT + 1 :], Meta)
     except msgspec.MsgspecError as e:
         raise Damaged(f"{name} is damaged") from e
 
@@ -133,11 +140,17 @@ class MetaFile:
                 await asyncio.sleep(RETRY_S)
             self.save_s = asyncio.get_running_loop().time() - began
 
+    async def note_damage(self, last: tuple[int, int]) -> None:
+        """Save that records up to (term, index) may have been acknowledged. Raises OSError."""
+        self.now = msgspec.structs.replace(self.now, lost=max(self.now.lost, last))
+        await self.write()
+
     async def write(self) -> None:
         """Save `now`. Raises OSError, and may be called again: nothing of what could not be saved
         is used."""
         meta = self.now
-        await replace_meta(self._host.disk, msgspec.msgpack.encode(meta))
+        fields = (*[None] * _FORMAT_AT, FORMAT, *msgspec.structs.astuple(meta))
+        await replace_meta(self._host.disk, msgspec.msgpack.encode(fields))
         self.saved = meta
 
     def check_vote(self, term: int, vote: str) -> None:

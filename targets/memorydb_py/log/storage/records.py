@@ -1,20 +1,28 @@
-"""How a record is stored: a header that begins with a CRC-32 of all that follows, and the payload.
+"""The encoding of a record on disk: a header, the payload, and a trailer.
 
-So a record is found whole or not at all, and one that was torn by a crash can be told from one that
-was changed later only by where it is: see `segments`.
+The header and the trailer each have their own checksum, and each identifies the record and its
+extent, so either one suffices when the other is damaged. The trailer is written last and ends with
+a byte that has all bits set. A power loss leaves a prefix of a write, perhaps followed by zeros, so
+a torn record lacks that byte, and a record with a flipped bit still has it: see `recovery`.
 """
 
 from __future__ import annotations
 
 import struct
 import zlib
+from typing import NamedTuple
 
 import msgspec
 
 from targets.memorydb_py.log.messages import Record
 
-# crc, length of the payload, index, term, kind, epoch, first, last
-HEADER = struct.Struct(">IIQQBQQQ")
+MAGIC = b"\xd7\x03"
+# magic, payload length, index, term, kind, epoch, first, last, payload CRC; then the CRC of these
+_FIELDS = struct.Struct(">2sIQQBQQQI")
+_IDENTITY = struct.Struct(">QQ")  # index, term
+HEADER_BYTES = _FIELDS.size + 4
+TRAILER_BYTES = _IDENTITY.size + 5
+OVERHEAD_BYTES = HEADER_BYTES + TRAILER_BYTES
 _members = msgspec.msgpack.Decoder(dict[str, int])
 
 
@@ -22,38 +30,72 @@ class Damaged(Exception):
     """Durable data is missing or corrupt."""
 
 
+class Extent(NamedTuple):
+    """Identifies a record that may be broken. `end`: the offset after its trailer."""
+
+    record_index: int
+    term: int
+    end: int
+
+
 def encode(record: Record) -> bytes:
     """Return a record's bytes on the disk."""
-    r = record
-    rest = HEADER.pack(0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last)[4:]
-    crc = zlib.crc32(r.payload, zlib.crc32(rest))
-    return b"".join((crc.to_bytes(4, "big"), rest, r.payload))
+    r, length = record, len(record.payload)
+    fields = _FIELDS.pack(
+        MAGIC, length, r.index, r.term, r.kind, r.epoch, r.first, r.last, zlib.crc32(r.payload)
+    )
+    crc = zlib.crc32(fields).to_bytes(4, "big")
+    return b"".join((fields, crc, r.payload, trailer(r.index, r.term, length)))
 
 
-def decode(data: bytes, offset: int = 0) -> Record | None:
+def trailer(index: int, term: int, length: int) -> bytes:
+    """Return the trailer of a record. Its CRC is seeded with the payload's `length`, so it is valid
+    only at that distance from the header."""
+    identity = _IDENTITY.pack(index, term)
+    return identity + (zlib.crc32(identity, length) << 8 | 0xFF).to_bytes(5, "big")
+
+
+def decode(data: bytes, offset: int = 0, *, check_trailer: bool = True) -> Record | None:
     """Return the record at an offset, None if it is not complete and correct."""
-    if len(data) - offset < HEADER.size:
+    if not _has_header(data, offset):
         return None
-    crc, length, index, term, kind, epoch, first, last = HEADER.unpack_from(data, offset)
-    end = offset + HEADER.size + length
-    if end > len(data) or zlib.crc32(memoryview(data)[offset + 4 : end]) != crc:
+    _, length, index, term, kind, epoch, first, last, crc = _FIELDS.unpack_from(data, offset)
+    end = offset + HEADER_BYTES + length
+    payload = data[offset + HEADER_BYTES : end]
+    if end > len(data) or zlib.crc32(payload) != crc:
         return None
-    return Record(index, term, kind, epoch, first, last, data[offset + HEADER.size : end])
+    if check_trailer and not data.startswith(trailer(index, term, length), end):
+        return None
+    return Record(index, term, kind, epoch, first, last, payload)
+
+
+def _has_header(data: bytes, offset: int) -> bool:
+    end = offset + _FIELDS.size
+    return data.startswith(zlib.crc32(data[offset:end]).to_bytes(4, "big"), end)
+
+
+def extent_at(data: bytes, offset: int, index: int) -> Extent | None:
+    """Identify the record at an offset by its header, or else by a trailer that has the expected
+    `index`. Return None if neither is intact."""
+    if _has_header(data, offset):
+        _, length, found, term, *_ = _FIELDS.unpack_from(data, offset)
+        return Extent(found, term, offset + OVERHEAD_BYTES + length)
+    start, wanted = offset + HEADER_BYTES, index.to_bytes(8, "big")
+    at = data.find(wanted, start)
+    while 0 <= at <= len(data) - TRAILER_BYTES:
+        _, term = _IDENTITY.unpack_from(data, at)
+        if data.startswith(trailer(index, term, at - start), at):
+            return Extent(index, term, at + TRAILER_BYTES)
+        at = data.find(wanted, at + 1)
+    return None
 
 
 def is_followed(data: bytes, offset: int) -> bool:
-    """Return whether a complete record follows somewhere after a broken one."""
-    return any(
-        decode(data, at) is not None
-        for at in range(offset + 1, len(data) - HEADER.size + 1)
-        if int.from_bytes(data[at + 4 : at + 8], "big") <= len(data) - at - HEADER.size
-    )
-
-
-def is_last(data: bytes, offset: int) -> bool:
-    """Return whether a broken record says that nothing follows it."""
-    left = len(data) - offset - HEADER.size
-    return left < 0 or HEADER.unpack_from(data, offset)[1] >= left
+    """Return whether an intact record begins somewhere after an offset."""
+    while (offset := data.find(MAGIC, offset + 1)) >= 0:
+        if decode(data, offset) is not None:
+            return True
+    return False
 
 
 def members_of(record: Record) -> dict[str, int]:

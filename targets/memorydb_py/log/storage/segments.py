@@ -1,9 +1,7 @@
 """The files with the records, `segment-<generation>-<index of the first record>`.
 
-Records are appended to the last one, and the next one begins when all before is durable. So a start
-that finds a broken record can tell a torn write from damage: what was torn was never acknowledged
-and is truncated, but to truncate at any broken record would drop later ones that were. Only the end
-of the last segment can be torn.
+Records are appended to the last one, and the next one begins when all before is durable. So a power
+loss can tear only the end of the last segment; `recovery` distinguishes that from damage.
 
 A write that fails may leave a part of itself, and that may fail to be removed as long as the disk
 takes no changes. So what counts is in memory: the names, and how much of the last file is records.
@@ -21,16 +19,17 @@ from typing import NoReturn
 from harness.host import Host
 from targets.memorydb_py.log.messages import Record
 from targets.memorydb_py.log.storage.index import Place
-from targets.memorydb_py.log.storage.records import (
-    HEADER,
-    Damaged,
-    decode,
-    encode,
-    is_followed,
-    is_last,
-)
+from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, Damaged, decode, encode
 
 SEGMENT = re.compile(r"segment-(\d+)-(\d+)")
+
+
+class BrokenRecord(Damaged):
+    """The record that should have `index` is torn or damaged."""
+
+    def __init__(self, segment: str, offset: int, index: int) -> None:
+        super().__init__(f"{segment} is damaged at byte {offset}")
+        self.segment, self.offset, self.index = segment, offset, index
 
 
 def named(segment: str) -> tuple[int, int]:
@@ -63,9 +62,9 @@ class Segments:
     def __getitem__(self, number: int) -> str:
         return self._names[number]
 
-    def load(self, name: str, after: int, *, last: bool) -> list[Record]:
+    def load(self, name: str, after: int) -> list[Record]:
         """Open the next segment, and return its records. `after`: the index of the last one before
-        it; `last`: whether no segment follows. Raises `Damaged`."""
+        it. Raises `Damaged`, which is a `BrokenRecord` unless segments are missing."""
         if named(name)[1] != after + 1:
             raise Damaged(f"records between {after} and {name} are missing")
         data = self._disk.read(name)
@@ -74,15 +73,9 @@ class Segments:
         while offset < len(data):
             record = decode(data, offset)
             if record is None or record.index != after + len(records) + 1:
-                if record is not None or not last or is_followed(data, offset):
-                    raise Damaged(f"{name} is damaged at byte {offset}")
-                self._disk.truncate(name, offset)
-                self._host.log(f"log: {name}: truncated at a torn write, byte {offset}")
-                if is_last(data, offset):
-                    self._host.log(f"log: {name} has lost only its last record")
-                break
+                raise BrokenRecord(name, offset, after + len(records) + 1)
             records.append(record)
-            offset += HEADER.size + len(record.payload)
+            offset += OVERHEAD_BYTES + len(record.payload)
         self._names.append(name)
         self.size = offset
         self._written = after + len(records)

@@ -11,7 +11,8 @@ import msgspec
 import pytest
 
 from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, Base, Record
-from targets.memorydb_py.log.store import Meta, encode
+from targets.memorydb_py.log.storage.migration import HEADER_2
+from targets.memorydb_py.log.store import encode
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 FIRST_SEGMENT = f"segment-000000-{1:020}"
@@ -23,7 +24,14 @@ def meta(*more: Any, incarnation: int = 0, term: int = 5) -> bytes:
     return zlib.crc32(body).to_bytes(4, "big") + body
 
 
-def segment(count: int) -> bytes:
+def encode_2(r: Record) -> bytes:
+    """Return a record in formats 1 and 2."""
+    header = HEADER_2.pack(0, len(r.payload), r.index, r.term, r.kind, r.epoch, r.first, r.last)
+    rest = header[4:] + r.payload
+    return zlib.crc32(rest).to_bytes(4, "big") + rest
+
+
+def segment(count: int, encode: Callable[[Record], bytes] = encode_2) -> bytes:
     """Return the first records of a log."""
     members = Record(1, 0, MEMBERS, 0, 1, 0, msgspec.msgpack.encode(dict.fromkeys(AZS, 0)))
     rest = (Record(i, 5, ENTRIES, 1, i - 1, i - 1, b"%d" % i) for i in range(2, count + 1))
@@ -73,8 +81,8 @@ def test_a_log_of_format_1_becomes_the_first_one(create: bool) -> None:
 
 
 REFUSED: dict[str, tuple[Mapping[str, bytes], str, str]] = {
-    "a later format": ({"s1-meta": meta(3, "new"), f"s1-{FIRST_SEGMENT}": b"x"}, "s1",
-                       "meta is of format 3, this release reads 2 and 1"),
+    "a later format": ({"s1-meta": meta(4, "new"), f"s1-{FIRST_SEGMENT}": b"x"}, "s1",
+                       "meta is of format 4, this release reads 1 to 3"),
     "a later format whose fields differ": ({"s1-meta": meta(9, incarnation=-1)}, "s1",
                                            "meta is of format 9"),
     "somebody else's meta": ({"meta": b"{}", "video": b"x"}, "s1", "or not of this program"),
@@ -105,7 +113,8 @@ def test_a_wiped_store_to_which_nobody_has_spoken_gives_way_to_format_1() -> Non
     """8f14c01 did not look for format 1, and left such a store beside it."""
     lines, files, exits = started(OLD | {"s1-meta": meta(incarnation=77, term=0)})
     assert any("7 records" in line for line in lines)
-    assert files == STORE | {"meta": KEPT_OUT}
+    assert files.keys() == {*STORE, "meta"}
+    assert (files["meta"], files[f"s1-{FIRST_SEGMENT}"]) == (KEPT_OUT, segment(7, encode))
     assert not exits
 
 
@@ -121,13 +130,16 @@ def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
     """What the AZ served until now stays."""
     lines, files, exits = started(OLD | beside)
     assert "to open the older log, move all files s1-* away" in lines[0]
-    assert files.items() >= (OLD | beside).items()
+    assert files.items() >= OLD.items()
+    assert files.keys() >= beside.keys()
     assert not exits
 
 
 def test_an_az_removes_no_files_of_others() -> None:
     """Those of the log `s1-b` begin like those of `s1`."""
     others = {f"s1-b-{name}": data for name, data in OLD.items()} | {"s1-notes": b"mine"}
+    _, others, _ = started(others, "s1-b")  # which converts them
+    assert len(others) == 3
     _, files, exits = started(others, "s1", "s1-b")
     assert files.items() >= others.items()
     assert not exits
@@ -154,9 +166,10 @@ def test_a_store_whose_creation_was_interrupted_is_created(
 
 
 def test_metadata_keep_their_format_at_the_same_place() -> None:
-    """So that every release finds it."""
-    assert Meta.__struct_fields__.index("format") == 5
-    assert msgspec.msgpack.decode(msgspec.msgpack.encode(Meta(0, 0, None, 0)))[5] == 2
+    """So that every release finds it. The nils keep 8f14c01, which ignores it, from truncating
+    records that it can't decode."""
+    _, files, _ = started({}, create=True)
+    assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 
 def test_who_waits_for_azs_that_have_data_says_so_once() -> None:

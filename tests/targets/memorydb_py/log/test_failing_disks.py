@@ -221,7 +221,7 @@ def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequen
     if any("log: " in line and " records, up to " in line for line in logs.lines):
         return True
     assert logs.exits == [("az1", 1)]
-    (line,) = [line for line in logs.lines if "files of an earlier release" not in line]
+    (line,) = [line for line in logs.lines if "earlier release" not in line]
     assert "log: can't open /data/az1: " in line
     return False
 

@@ -13,6 +13,7 @@ import pytest
 from harness.simulation.delays import Delays
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.log.raft.replication import BUSY_BYTES
+from targets.memorydb_py.log.storage.records import TRAILER_BYTES
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
@@ -284,7 +285,7 @@ def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
         logs.world.kill(logs.azs[damaged])
         disk = logs.world.disk(damaged)
         name, size = disk.largest()
-        disk.flip(name, size - 1, 1)
+        disk.flip(name, size - 1 - TRAILER_BYTES, 1)
         logs.start(damaged)
         await asyncio.sleep(1)
         assert disk.largest() == logs.world.disk(other).largest()
@@ -310,7 +311,7 @@ def test_a_flipped_bit_is_detected_logged_and_survived() -> None:
         got = everything(logs)
         await asyncio.sleep(0.5)
         assert [b.payload for b in got[1:51]] == [b"%d" % i for i in range(50)]
-        reports = [line for line in logs.lines if "damaged" in line or "torn" in line]
+        reports = [line for line in logs.lines if "is damaged" in line]
         assert len(reports) == 3, logs.lines
 
     for seed in range(20):

@@ -10,6 +10,7 @@ TRIMMING = "snapshots/test_trimming.py"
 LOG_STORE = "log/test_store.py"
 ACCESS = "log/test_access.py"
 DISKS = "log/test_failing_disks.py"
+RECOVERY = "log/test_recovery.py"
 
 MUTANTS = {
     "unconditional": Mutant(
@@ -131,6 +132,30 @@ MUTANTS = {
         "named(name)[1] != after + 1",
         "False",
         f"{LOG_STORE}::test_a_segment_that_is_gone",
+    ),
+    "damage-forgotten": Mutant(
+        "Terms._is_new_enough",
+        "self._store.meta.lost",
+        "(0, 0)",
+        f"{RECOVERY}::test_the_log_waits",
+    ),
+    "damaged-votes-for-itself": Mutant(
+        "Terms._request_votes",
+        "self._is_new_enough(vote)",
+        "True",
+        f"{RECOVERY}::test_the_log_waits",
+    ),
+    "damage-not-saved": Mutant(
+        "MetaFile.note_damage",
+        "await self.write()",
+        "None",
+        f"{RECOVERY}::test_a_crash_during_recovery",
+    ),
+    "torn-is-damaged": Mutant(
+        "recovery._written_bytes",
+        "data.rstrip(b'\\x00')",
+        "data",
+        f"{RECOVERY}::test_a_torn_write",
     ),
     "a-part-stays": Mutant(
         "Segments.begin",

@@ -1,0 +1,124 @@
+"""Converts the segments of a log from format 2, whose records have no trailer, to format 3.
+
+Converted copies are written beside the segments, then `meta` gets the new format, then the copies
+replace the segments. Saving `meta` is the commit point: before it the earlier release can still
+open the log, and after it a start finishes the renames. Converting in place would need less disk
+space, but a disk that filled up halfway would leave a log that neither release can open.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from harness.host import Host
+from targets.memorydb_py.log.messages import Record
+from targets.memorydb_py.log.storage.meta import FORMAT, MetaFile
+from targets.memorydb_py.log.storage.records import Damaged, decode, encode
+from targets.memorydb_py.log.storage.segments import SEGMENT
+
+CONVERTED = "converted-"  # prefix of the copies
+# CRC of all that follows, payload length, index, term, kind, epoch, first, last
+HEADER_2 = struct.Struct(">IIQQBQQQ")
+_CRC_POLYNOMIAL = 0xEDB88320
+
+
+def is_copy(name: str) -> bool:
+    """Return whether a file is the converted copy of a segment."""
+    return name.startswith(CONVERTED) and bool(SEGMENT.fullmatch(name.removeprefix(CONVERTED)))
+
+
+async def migrate(host: Host, file: MetaFile, segments: Sequence[str]) -> None:
+    """Convert the segments if they are of format 2, or finish an interrupted conversion. Raises
+    `Damaged` and OSError."""
+    disk = host.disk
+    if file.now.format != FORMAT:
+        try:
+            await _write_copies(host, segments)
+        except (Damaged, OSError):
+            for name in filter(is_copy, disk.names()):
+                disk.remove(name)
+            raise
+        file.now = msgspec.structs.replace(file.now, format=FORMAT)
+        await file.write()
+        host.log(f"log: converted to format {FORMAT}, which earlier releases can't open")
+    copies = list(filter(is_copy, disk.names()))
+    for name in copies:
+        disk.rename(name, name.removeprefix(CONVERTED))
+    if copies:
+        await disk.fsync_dir()
+
+
+async def _write_copies(host: Host, segments: Sequence[str]) -> None:
+    disk = host.disk
+    for name in filter(is_copy, disk.names()):
+        disk.remove(name)
+    for name in segments:
+        records = _records(host, name, is_last=name == segments[-1])
+        disk.append(CONVERTED + name, b"".join(map(encode, records)))
+        await disk.fsync(CONVERTED + name)
+    await disk.fsync_dir()
+
+
+def _records(host: Host, name: str, *, is_last: bool) -> Iterator[Record]:
+    """Yield the records of a segment of format 2, without a torn one. Raises `Damaged`."""
+    data, offset = host.disk.read(name), 0
+    while offset < len(data):
+        record = _decode(data, offset)
+        if record is None:
+            if not is_last or decode(data, offset) is not None or not _is_torn(data[offset:]):
+                raise Damaged(f"{name} is damaged at byte {offset}")
+            host.log(f"log: {name}: truncated at a torn write, byte {offset}")
+            return
+        yield record
+        offset += HEADER_2.size + len(record.payload)
+
+
+def _decode(data: bytes, offset: int = 0) -> Record | None:
+    if len(data) - offset < HEADER_2.size:
+        return None
+    crc, length, index, term, kind, epoch, first, last = HEADER_2.unpack_from(data, offset)
+    end = offset + HEADER_2.size + length
+    if end > len(data) or zlib.crc32(memoryview(data)[offset + 4 : end]) != crc:
+        return None
+    return Record(index, term, kind, epoch, first, last, data[offset + HEADER_2.size : end])
+
+
+def _is_torn(tail: bytes) -> bool:
+    """Return whether the end of a segment, from a broken record on, is a torn write.
+
+    It is if the record is cut short or ends with zeros, unless one flipped bit explains that too:
+    the length may be wrong, and a payload may end with zeros of its own.
+    """
+    if len(tail) < HEADER_2.size:
+        return True
+    crc, length, *_ = HEADER_2.unpack_from(tail)
+    end = HEADER_2.size + length
+    if len(tail.rstrip(b"\0")) >= end:
+        return False
+    for bit in range(32):
+        if _decode(tail[:4] + (length ^ 1 << bit).to_bytes(4, "big") + tail[8:]) is not None:
+            return False
+    if end <= len(tail) and _is_one_bit(crc ^ zlib.crc32(tail[4:end]), end - 4):
+        return False
+    return not any(
+        _decode(tail, at) is not None
+        for at in range(1, len(tail) - HEADER_2.size + 1)
+        if int.from_bytes(tail[at + 4 : at + 8], "big") <= len(tail) - at - HEADER_2.size
+    )
+
+
+def _is_one_bit(difference: int, size: int) -> bool:
+    """Return whether one flipped bit, in a CRC-32 or the `size` bytes that it covers, explains the
+    difference between the stored and the computed CRC."""
+    if difference.bit_count() == 1:
+        return True
+    syndrome = 1  # a CRC is linear: each step moves the flipped bit one further from the end
+    for _ in range(8 * size):
+        syndrome = syndrome >> 1 ^ (_CRC_POLYNOMIAL if syndrome & 1 else 0)
+        if syndrome == difference:
+            return True
+    return False

@@ -1,0 +1,125 @@
+"""Recovery from a broken record that an AZ finds when it starts.
+
+A torn record was never acknowledged, and is removed without a trace. A record that was written to
+its end may have been acknowledged, so the AZ must never count as lacking it. Before such records
+are removed, the position of the last one is saved in `meta`; the AZ then votes as if it still had
+them (`raft.terms`), and fetches them from a leader like any follower that is behind. This is
+protocol-aware recovery (Alagappan et al., FAST 2018), with the trailer of a record in the role of
+TigerBeetle's redundant header.
+
+The position is durable before any record changes, so a start after a crash repeats or continues
+the recovery.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+from harness.host import Disk, Host
+from harness.points import sometimes
+from targets.memorydb_py.log.storage.meta import MetaFile
+from targets.memorydb_py.log.storage.records import (
+    HEADER_BYTES,
+    MAGIC,
+    TRAILER_BYTES,
+    Damaged,
+    Extent,
+    decode,
+    extent_at,
+    is_followed,
+    trailer,
+)
+from targets.memorydb_py.log.storage.segments import BrokenRecord, named
+
+DAMAGED = "damaged-"  # prefix of the files that were set aside
+
+
+async def recover(host: Host, file: MetaFile, broken: BrokenRecord, later: Sequence[str]) -> bool:
+    """Make a segment end with an intact record; return whether the `later` segments were kept.
+
+    Raises `Damaged`, before any change, if the last record that was written can't be identified.
+    Raises OSError.
+    """
+    disk, name, offset = host.disk, broken.segment, broken.offset
+    data = disk.read(name)
+    last = _last_written(data, name, offset, broken.index)
+    is_torn = last is None and (not later or named(later[0])[1] == broken.index)
+    if not is_torn:
+        for other in later:
+            first = named(other)[1]
+            if last is None or first != last.record_index + 1:
+                raise broken
+            last = _last_written(disk.read(other), other, 0, first) or last
+        assert last is not None
+        sometimes("an AZ found damaged records that it may have acknowledged")
+        host.log(
+            f"log: {broken}; this AZ may have acknowledged records up to {last.record_index} of "
+            f"term {last.term}, and votes only for a log that is at least as new"
+        )
+        await file.note_damage((last.term, last.record_index))
+    if not later and _rewrite_trailer(disk, data, broken):
+        host.log(f"log: {name}: rewrote the trailer of record {broken.index}")
+        return True
+    if is_torn:
+        disk.truncate(name, offset)
+        host.log(f"log: {name}: truncated at a torn write, byte {offset}")
+        return True
+    await _set_aside(disk, data, broken, later)
+    return False
+
+
+def _last_written(data: bytes, name: str, offset: int, index: int) -> Extent | None:
+    """Return the last record from an offset on that was written to its end, None if there is none.
+    `index`: that of the record at the offset. Raises `Damaged` if a record can't be identified."""
+    written, last = _written_bytes(data), None
+    while written - offset >= HEADER_BYTES:
+        extent = extent_at(data, offset, index)
+        if extent is None and last is None and _is_stale(data, offset):
+            break
+        if extent is not None and extent.end > written:
+            break
+        if extent is None or extent.record_index != index:
+            raise Damaged(f"{name} is damaged at byte {offset}")
+        last, offset, index = extent, extent.end, index + 1
+    return last
+
+
+def _is_stale(data: bytes, offset: int) -> bool:
+    """Return whether the bytes after the records of a segment resemble no record: some file systems
+    expose stale blocks there after a crash."""
+    return offset > 0 and not data.startswith(MAGIC, offset) and not is_followed(data, offset)
+
+
+def _written_bytes(data: bytes) -> int:
+    """Return the size of a segment without the zeros that a power loss may leave at its end."""
+    return len(data.rstrip(b"\0"))
+
+
+def _rewrite_trailer(disk: Disk, data: bytes, broken: BrokenRecord) -> bool:
+    """Repair the last record if only its trailer is broken; return whether it was."""
+    record = decode(data, broken.offset, check_trailer=False)
+    if record is None or record.index != broken.index:
+        return False
+    length = len(record.payload)
+    at = broken.offset + HEADER_BYTES + length
+    if _written_bytes(data) <= at + TRAILER_BYTES:
+        with contextlib.suppress(OSError):  # on a full disk the record is removed instead
+            disk.truncate(broken.segment, at)
+            disk.append(broken.segment, trailer(record.index, record.term, length))
+            return True
+    return False
+
+
+async def _set_aside(disk: Disk, data: bytes, broken: BrokenRecord, later: Sequence[str]) -> None:
+    """Remove the broken record and all later ones from the log. They stay in other files, as they
+    may be the last copy if other AZs are damaged too."""
+    copy = f"{DAMAGED}{broken.segment}-from-{broken.offset}"
+    if copy in disk.names():
+        disk.remove(copy)
+    disk.append(copy, data[broken.offset :])
+    await disk.fsync(copy)
+    for name in reversed(later):
+        disk.rename(name, DAMAGED + name)
+    await disk.fsync_dir()
+    disk.truncate(broken.segment, broken.offset)
