@@ -8,6 +8,7 @@ import struct
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from harness.environments.process_tree import ProcessTree
 from harness.host import Address
 
 PROC = Path("/proc")
@@ -17,9 +18,12 @@ HEADER_BYTES = 16
 INODE_AT = HEADER_BYTES + 68
 
 
-def caller(peer: Address, own: Address, groups: Mapping[int, str]) -> str | None:
+def caller(
+    peer: Address, own: Address, groups: Mapping[int, str], trees: Iterable[ProcessTree] = ()
+) -> str | None:
     """Return the name of the process group that has opened a connection; None if it is none of
     these. `peer`, `own`: the addresses at the other end and at ours. `groups`: names by group id.
+    `trees`: those of the groups' leaders; their other members count as the group.
     """
     inode = _inode(peer, own)
     if inode is None:
@@ -30,6 +34,9 @@ def caller(peer: Address, own: Address, groups: Mapping[int, str]) -> str | None
     for pid, group in _others(groups):  # a launcher may have started the server
         if _has(pid, found):
             return groups[group]
+    for tree in trees:  # or daemonized it
+        if any(_has(pid, found) for pid in tree.members()):
+            return groups[tree.leader]
     return None
 
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import signal
+from collections.abc import Iterable
 from pathlib import Path
 
 from harness.environments.ports import LOOPBACK
@@ -41,18 +42,26 @@ def _works_in(pid: int, folder: Path) -> bool:
     return Path(f"/proc/{pid}/cwd").resolve().is_relative_to(folder.resolve())
 
 
-def listening(port: int) -> list[int]:
-    """Return the ids of this user's processes that listen on a port; none without /proc."""
+def listening(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
+    """Return the ids of this user's processes that listen on a port; none without /proc. Without
+    `port`, any port counts. `among`: the candidates, which share a network namespace; their order
+    is kept."""
+    if among is None:
+        pids, net = sorted(int(path.name) for path in Path("/proc").glob("[0-9]*")), "/proc/net"
+    else:
+        pids = list(among)
+        net = f"/proc/{pids[0] if pids else 'self'}/net"
     inodes = set()
     for table in ("tcp", "tcp6"):
         with contextlib.suppress(OSError):
-            for line in Path(f"/proc/net/{table}").read_text().splitlines()[1:]:
+            for line in Path(f"{net}/{table}").read_text().splitlines()[1:]:
                 columns = line.split()
-                if columns[3] == _LISTENS and int(columns[1].rpartition(":")[2], 16) == port:
+                at = int(columns[1].rpartition(":")[2], 16)
+                if columns[3] == _LISTENS and port in (None, at):
                     inodes.add(f"socket:[{columns[9]}]")
     found = []
-    for folder in Path("/proc").glob("[0-9]*/fd"):
+    for pid in pids:
         with contextlib.suppress(OSError):
-            if any(os.readlink(link) in inodes for link in folder.iterdir()):
-                found.append(int(folder.parent.name))
-    return sorted(found)
+            if any(os.readlink(link) in inodes for link in Path(f"/proc/{pid}/fd").iterdir()):
+                found.append(pid)
+    return found

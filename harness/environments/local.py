@@ -3,7 +3,7 @@
 It needs neither root nor containers. Each process and client host reaches each process through its
 own port of the proxy, so that a partition can cut any pair in either direction. No process outlives
 the harness: Linux kills a node whose parent died, and when the pipe from the harness closes, the
-proxy kills the process groups that it still guards.
+proxy kills the process trees that it still guards.
 """
 
 from __future__ import annotations
@@ -124,7 +124,8 @@ class LocalEnvironment(RealTime, Preloading):
         async with self.proxy.starting():
             await self._running.start(self.preloaded(spec, os.environ.get("LD_PRELOAD", "")))
             self._survivors.pop(spec.name, None)
-            await self.proxy.guard(spec.name, self._running.pid(spec.name), guard=True)
+            pid, marker = self._running.pid(spec.name), self._running.marker(spec.name)
+            await self.proxy.guard(spec.name, pid, guard=True, marker=marker)
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
@@ -137,7 +138,7 @@ class LocalEnvironment(RealTime, Preloading):
         pid = await self._running.kill(process)
         await self.proxy.guard(process, pid, guard=False)
         if await listeners.answers(self._ports[process]):
-            self._survivors[process] = None  # its launcher gave it a process group of its own
+            self._survivors[process] = None  # no descendant: a service manager started it
             return
         await self.proxy.died(process, drop_held=drop_held)
 

@@ -146,7 +146,8 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
         namespace = self._namespace(spec.name)
         spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
         await self._running.start(spec, "nsenter", f"--net=/run/netns/{namespace}", "--")
-        await self.proxy.guard(spec.name, self._running.pid(spec.name), guard=True)
+        pid, marker = self._running.pid(spec.name), self._running.marker(spec.name)
+        await self.proxy.guard(spec.name, pid, guard=True, marker=marker)
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:

@@ -1,7 +1,8 @@
 """Processes of this machine: started in a folder of their own, killed, paused, and their output.
 
-Signals go to the whole group of a process, as a server that ends may leave a child that holds its
-port. Linux kills the processes when the harness ends, however it does.
+Signals go to all descendants of a process, see `harness.environments.process_tree`. When a server
+exits, its remaining descendants are killed, as systemd does: they may hold its port or write to its
+files. Linux kills the processes when the harness ends, however it does.
 """
 
 from __future__ import annotations
@@ -9,26 +10,36 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
+import math
 import os
 import shutil
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
+from harness.environments import listeners
 from harness.environments.preload.orders import OWN
-from harness.environments.protocol import Exit, ProcessSpec, damaged_bit
+from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
+from harness.environments.protocol import Exit, ProcessSpec, count_lines, damaged_bit, was_killed
 from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
+POLL_S = 0.02
+DAEMON_START_S = 10.0  # from the exit of a launcher until its daemon listens
+KILL_TIMEOUT_S = 10.0
+LOG_FLUSH_S = 0.05  # for a descendant that copies the output of a server, such as `tee`
 
 
-def _dies_with(parent: int) -> Callable[[], None]:
-    """Return a function for the child to call: Linux kills it when the harness (`parent`) ends,
-    and it exits if the harness already has."""
+def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
+    """Return a function for the child to call: it gets its marker, Linux kills it when the harness
+    (`parent`) ends, and it exits if the harness already has."""
 
     def ask_the_kernel() -> None:
+        set_marker(marker)
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
             if os.getppid() != parent:
@@ -38,9 +49,20 @@ def _dies_with(parent: int) -> Callable[[], None]:
 
 
 class _Running:
-    def __init__(self, spec: ProcessSpec, process: asyncio.subprocess.Process) -> None:
+    """One start of a server.
+
+    Attributes:
+        server_pid: The started process, or the daemon that it launched; None until that listens.
+        exited: The exit of the server is recorded.
+        gone: No descendant is left, so the pids may be reused.
+    """
+
+    def __init__(self, spec: ProcessSpec, process: asyncio.subprocess.Process, marker: int) -> None:
         self.spec = spec
         self.process = process
+        self.tree = ProcessTree(process.pid, marker)
+        self.server_pid: int | None = process.pid
+        self.exited = self.gone = False
         self.killed = False
         self.watcher: asyncio.Task[None] | None = None
 
@@ -63,6 +85,9 @@ class Processes:
 
     def pid(self, process: str) -> int:
         return self._running[process].process.pid
+
+    def marker(self, process: str) -> int | None:
+        return self._running[process].tree.marker
 
     def data_dir(self, process: str) -> str:
         path = (self._run_dir / "data" / process).absolute()
@@ -92,6 +117,10 @@ class Processes:
         """Start a process. `prefix`: the command before its own. Raises `EnvironmentFailed`."""
         if not spec.argv:
             raise EnvironmentFailed(f"{spec.name} can't run as a real process")
+        earlier = self._running.get(spec.name)
+        if earlier is not None and earlier.watcher is not None and self.state(spec.name) == "dead":
+            await asyncio.shield(earlier.watcher)  # records the exit before the log grows
+        marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
         logs.mkdir(parents=True, exist_ok=True)
         folder = self.data_dir(spec.name)
@@ -107,12 +136,12 @@ class Processes:
                     cwd=folder,
                     env={**os.environ, **spec.env},
                     start_new_session=True,
-                    preexec_fn=_dies_with(os.getpid()),
+                    preexec_fn=_prepare_child(os.getpid(), marker),
                 )
         except OSError as e:
             raise EnvironmentFailed(f"{spec.name}: can't run {spec.argv[0]}: {e.strerror}") from e
         self._log_began(spec.name, logs / f"{spec.name}.log")
-        running = self._running[spec.name] = _Running(spec, process)
+        running = self._running[spec.name] = _Running(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))
 
     def _log_began(self, process: str, path: Path) -> None:
@@ -120,10 +149,28 @@ class Processes:
             self._logged.setdefault(process, (path.stat().st_ino, 0))
 
     async def _watch(self, running: _Running) -> None:
+        """Record the exit of a server, and kill its remaining descendants."""
         code = await running.process.wait()
-        self._exits.append(
-            Exit(process=running.spec.name, code=code, time=self._now(), expected=running.killed)
-        )
+        exit = self._exit(running, code, expected=running.killed and was_killed(code))
+        self._exits.append(exit)
+        if code == 0 and await _find_daemon(running):
+            launcher = exit.process, exit.time
+            self._exits[:] = [e for e in self._exits if (e.process, e.time) != launcher]
+            assert running.server_pid is not None
+            await _await_exit(running.server_pid, math.inf, POLL_S)
+            exit = self._exit(running, -signal.SIGKILL, expected=running.killed)
+            self._exits.append(replace(exit, code_known=running.killed))
+        running.server_pid, running.exited = running.process.pid, True
+        if not running.killed and running.tree.members():
+            await asyncio.sleep(LOG_FLUSH_S)
+        await _kill(running.tree)
+        running.gone = True
+
+    def _exit(self, running: _Running, code: int, *, expected: bool) -> Exit:
+        name = running.spec.name
+        log = self.log(name)
+        lines = None if log is None else count_lines(log)
+        return Exit(process=name, code=code, time=self._now(), expected=expected, log_lines=lines)
 
     # --- what they print
 
@@ -136,7 +183,7 @@ class Processes:
         path = self._run_dir / "logs" / running.spec.node / f"{process}.log"
         try:
             found = path.stat()
-            text = path.read_text(errors="replace")
+            text = path.read_bytes().decode(errors="replace")
         except OSError:
             return None
         before = self._logged.get(process, (found.st_ino, 0))
@@ -148,45 +195,79 @@ class Processes:
     # --- signals
 
     async def kill(self, process: str) -> int:
-        """SIGKILL the process group; return its id, once its leader has ended."""
+        """SIGKILL a process and its descendants; return its pid, once all have exited."""
         running = self._running[process]
-        running.killed = True
-        self._signal(running, signal.SIGKILL)
-        if running.watcher is not None:
-            await running.watcher
+        await self._kill(running)
         return running.process.pid
 
+    async def _kill(self, running: _Running) -> None:
+        if running.gone:
+            return
+        if running.server_pid is None or status(running.server_pid) is not None:
+            running.killed = True
+        await _kill(running.tree)
+        if running.watcher is not None:
+            await asyncio.shield(running.watcher)
+
     async def pause(self, process: str) -> None:
-        self._signal(self._running[process], signal.SIGSTOP)
+        self._signal(process, signal.SIGSTOP)
         for _ in range(200):  # a stop takes effect with a short delay
             if self.state(process) != "running":
                 return
             await asyncio.sleep(0.005)
 
     def resume(self, process: str) -> None:
-        self._signal(self._running[process], signal.SIGCONT)
+        self._signal(process, signal.SIGCONT)
 
-    @staticmethod
-    def _signal(running: _Running, number: signal.Signals) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(running.process.pid, number)
+    def _signal(self, process: str, number: signal.Signals) -> None:
+        running = self._running[process]
+        if not running.gone:
+            running.tree.signal(number)
 
     def state(self, process: str) -> str:
         running = self._running.get(process)
-        if running is None or running.process.returncode is not None:
+        if running is None or running.gone:
             return "dead"
-        state = _process_state(running.process.pid)
-        if state in ("", "Z"):
-            return "dead"
-        return "paused" if state in ("T", "t") else "running"
+        if running.server_pid is None:
+            return "paused" if running.tree.is_stopped() else "running"
+        server = status(running.server_pid)
+        if server is None:
+            # Until the watcher has the exit code, this may be a launcher that left a daemon.
+            undecided = not running.killed and not running.exited
+            return "running" if undecided and running.tree.members() else "dead"
+        return "paused" if server.state in STOPPED and running.tree.is_stopped() else "running"
 
     async def stop_all(self) -> None:
-        """SIGKILL every process group, also of leaders that have ended."""
-        for running in self._running.values():
-            running.killed = running.killed or running.process.returncode is None
-            self._signal(running, signal.SIGKILL)  # a dead server may have left a child
-        watchers = [r.watcher for r in self._running.values() if r.watcher is not None]
-        await asyncio.gather(*watchers, return_exceptions=True)
+        """SIGKILL every process and its descendants."""
+        await asyncio.gather(*map(self._kill, self._running.values()), return_exceptions=True)
+
+
+async def _kill(tree: ProcessTree) -> None:
+    """SIGKILL all members of a tree, and wait until they have released their files and ports."""
+    deadline = time.monotonic() + KILL_TIMEOUT_S
+    for pid in tree.signal(signal.SIGKILL):
+        await _await_exit(pid, deadline, 0.002)
+
+
+async def _await_exit(pid: int, deadline: float, poll_s: float) -> None:
+    """Poll a process, which need not be a child, until it exits or the monotonic deadline."""
+    while time.monotonic() < deadline:
+        if status(pid) is None:
+            return
+        await asyncio.sleep(poll_s)
+
+
+async def _find_daemon(running: _Running) -> bool:
+    """After a launcher has exited, wait for a descendant that listens on a port, and make it the
+    server. Return whether there is one: a server that shuts down may leave other descendants."""
+    running.server_pid = None
+    deadline = time.monotonic() + DAEMON_START_S
+    while (members := running.tree.members()) and time.monotonic() < deadline:
+        running.server_pid = next(iter(listeners.listening(among=members)), None)
+        if running.server_pid is not None:
+            return True
+        await asyncio.sleep(POLL_S)
+    return False
 
 
 def write_files(folder: Path, spec: ProcessSpec) -> None:
@@ -201,14 +282,3 @@ def tail(text: str, lines: int) -> str:
     """Return the last lines of a log, without warnings and the heads that Redis gives them."""
     shown = [line for line in text.strip().splitlines() if "WARNING" not in line]
     return " | ".join(line.partition("# ")[2] or line for line in shown[-lines:])
-
-
-def _process_state(pid: int) -> str:
-    """Return the kernel's state letter of a process; "" if it does not exist."""
-    if Path("/proc/self/stat").exists():
-        try:
-            return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
-        except OSError:  # it ended before or while it was read
-            return ""
-    ps = ["ps", "-o", "stat=", "-p", str(pid)]
-    return subprocess.run(ps, capture_output=True, text=True, check=False).stdout.strip()[:1]

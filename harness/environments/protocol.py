@@ -97,12 +97,27 @@ class ProcessSpec:
 @dataclass(frozen=True, kw_only=True)
 class Exit:
     """The end of a process. `code`: its exit code, negative for a signal. `time`: nanoseconds since
-    the start of the run. `expected`: whether the harness ended it."""
+    the start of the run. `expected`: whether the harness ended it. `code_known`: False if `code`
+    means nothing, as for a daemon that is no child of the harness. `log_lines`: the number of lines
+    in its log at the exit, including those of earlier starts; None if that is not known."""
 
     process: str
     code: int
     time: int
     expected: bool
+    code_known: bool = True
+    log_lines: int | None = None
+
+
+def was_killed(code: int) -> bool:
+    """Return whether an exit code is that of SIGKILL, as the kernel or a shell reports it. With any
+    other code, a process that the harness tried to kill had already exited."""
+    return code in (-9, 128 + 9)
+
+
+def count_lines(log: str) -> int:
+    """Return the number of lines for `Exit.log_lines`; an unfinished last line counts."""
+    return log.count("\n") + (bool(log) and not log.endswith("\n"))
 
 
 @runtime_checkable
@@ -285,7 +300,8 @@ class CanKill(Environment, Protocol):
     """Kills processes; it is also `CanStart`, or else `CanRevive`."""
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        """SIGKILL a process. `drop_held`: also drop the bytes from it that links hold."""
+        """SIGKILL a process and all its descendants. `drop_held`: also drop the bytes from it that
+        links hold."""
         ...
 
 
@@ -357,11 +373,11 @@ class CanWatchPoints(Environment, Protocol):
 @runtime_checkable
 class CanPause(Environment, Protocol):
     async def pause(self, process: str) -> None:
-        """SIGSTOP a process."""
+        """SIGSTOP a process and all its descendants."""
         ...
 
     async def resume(self, process: str) -> None:
-        """SIGCONT a process."""
+        """SIGCONT a process and all its descendants."""
         ...
 
 

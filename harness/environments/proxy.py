@@ -34,6 +34,7 @@ from typing import Any
 from harness.environments.callers import caller
 from harness.environments.links import Accepted, Flow, Link, Pair, Port
 from harness.environments.nodes import BUS, of_bus
+from harness.environments.process_tree import ProcessTree
 from harness.environments.programs import Programs
 from harness.native._core import Traffic
 
@@ -50,6 +51,7 @@ class Proxy:
         self.links: dict[Pair, Link] = {}
         self.ports: dict[str, list[Port]] = {}  # by sink
         self.guarded: dict[int, str] = {}  # processes by the id of their group
+        self.trees: dict[int, ProcessTree] = {}  # of the servers among them, by the same id
         self.programs = Programs(self.traffic, self.links, self._port)
         self.starting = 0  # how many processes are being started, and not guarded yet
 
@@ -95,10 +97,10 @@ class Proxy:
         except OSError:  # it was reset meanwhile
             sock.close()
             return
-        found = caller(*ends, self.guarded)
+        found = caller(*ends, self.guarded, self.trees.values())
         while not found and self.starting:  # it would escape partitions, as another program
             await asyncio.sleep(KNOWN_SOON_S)
-            found = caller(*ends, self.guarded)
+            found = caller(*ends, self.guarded, self.trees.values())
         pair = found or outside, sink
         link = self.links.get(of_bus(pair) if bus else pair)
         if link is None:
@@ -175,15 +177,20 @@ class Proxy:
         caller that is not known may be that process."""
         self.starting += 1 if begins else -1
 
-    async def do_guard(self, pid: int, process: str, guard: bool) -> None:
-        """Kill a process group when the harness ends; with `guard` false, no longer do so."""
+    async def do_guard(self, pid: int, process: str, guard: bool, marker: int | None) -> None:
+        """Kill a process group when the harness ends, and with a marker its whole process tree;
+        with `guard` false, no longer do so."""
+        self.guarded.pop(pid, None)
+        self.trees.pop(pid, None)
         if guard:
             self.guarded[pid] = process
-        else:
-            self.guarded.pop(pid, None)
+            if marker is not None:
+                self.trees[pid] = ProcessTree(pid, marker)
 
     def kill_guarded(self) -> None:
-        for pid in sorted(self.guarded):
+        for tree in self.trees.values():
+            tree.signal(signal.SIGKILL)
+        for pid in sorted(self.guarded.keys() - self.trees.keys()):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(pid, signal.SIGKILL)
 

@@ -142,9 +142,12 @@ class ProxyControl:
         finally:
             await self.ask("starting", begins=False)
 
-    async def guard(self, process: str, pid: int, *, guard: bool) -> None:
-        """Have a process group killed when the harness ends, or no longer."""
-        await self.ask("guard", process=process, pid=pid, guard=guard)
+    async def guard(
+        self, process: str, pid: int, *, guard: bool, marker: int | None = None
+    ) -> None:
+        """Have a process group killed when the harness ends, or no longer. `marker`: that of a
+        `ProcessTree`, whose other members are killed too."""
+        await self.ask("guard", process=process, pid=pid, guard=guard, marker=marker)
 
     async def refuse(self, sink: str, *, refuse: bool) -> None:
         """Refuse new connections to a process that is dead, or accept them again."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import IO, Any
 
@@ -113,6 +114,7 @@ class SimulatedEnvironment:
         self._run_dir = options.run_dir
         self._processes: dict[str, Process] = {}
         self._logs: dict[str, IO[str]] = {}
+        self._log_lines: Counter[str] = Counter()
         self._points = WatchedPoints()
         self.world.on_exit = self._exited
         self.world.on_log = self._logged
@@ -197,10 +199,14 @@ class SimulatedEnvironment:
         self._processes[spec.name] = self.world.start(spec.name, machine, spec.main)
 
     def _exited(self, process: Process, code: int, expected: bool) -> None:
-        self.exits.append(Exit(process=process.name, code=code, time=self.now(), expected=expected))
+        name, lines = process.name, self._log_lines[process.name]
+        self.exits.append(
+            Exit(process=name, code=code, time=self.now(), expected=expected, log_lines=lines)
+        )
 
     def _logged(self, process: Process, text: str) -> None:
         self._logs[process.name].write(f"{self.now() / 1e9:.9f} {process!r} {text}\n")
+        self._log_lines[process.name] += text.count("\n") + 1
         self.on_log(process.name, text)
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
@@ -227,7 +233,8 @@ class SimulatedEnvironment:
 
     def _log(self, process: str) -> str:
         node = self._processes[process].machine.name
-        return (self._run_dir / "logs" / node / f"{process}.log").read_text(errors="replace")
+        path = self._run_dir / "logs" / node / f"{process}.log"
+        return path.read_bytes().decode(errors="replace")
 
     def _close_logs(self) -> None:
         for log in self._logs.values():

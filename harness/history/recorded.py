@@ -11,6 +11,7 @@ from harness.history.columns import Columns, columns_of
 from harness.history.events import Events, FinalBegan, Healed
 from harness.history.events import read as read_events
 from harness.history.operations import History, Pair
+from harness.history.pauses import refute_pauses
 from harness.history.record import RunRecord
 
 
@@ -68,7 +69,7 @@ class Recorded:
 
     @cached_property
     def events(self) -> Events:
-        return read_events(self.history.nemesis_pairs())
+        return refute_pauses(read_events(self.history.nemesis_pairs()), lambda: self.pairs)
 
     # --- moments
 

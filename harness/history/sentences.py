@@ -496,6 +496,7 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "struck": lambda it: "" if it else "it struck nobody",
     "exit_code": _ended,
     "outlived": lambda why: f"but {why}",
+    "replied": lambda nodes: f"{listed(nodes)} replied during the pause",
     "away_ms": lambda ms: f"it was away for {lasting(ms)}",
     "syncs": lambda count: f"{counted(count, 'sync')} took so long",
     "lost_bytes": lambda count: f"{size(count) if count else 'no byte'} lost that was not synced",

@@ -40,8 +40,10 @@ from harness.history.events import (
     Settled,
     SlotsSeen,
 )
+from harness.history.pauses import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
+from harness.history.sentences import measured
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.workloads.base import Noting, Scripted, Workload
@@ -155,6 +157,12 @@ def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[
     if gone:
         are = "were replaced as primaries and are" if gone[1:] else "was replaced as primary and is"
         yield f"decided without {', '.join(gone)}, which {are} gone"
+    for began, ended in recorded.events.faults():
+        if ended is not None and (replied := ended.what.effect.get(REPLIED)):
+            yield (
+                f"the {began.what.fault} at {began.time / 1e9:.1f} s had no effect: "
+                f"{measured({REPLIED: replied})}"
+            )
     if spec.clients == "stubborn":
         yield "half of the clients stayed with a primary until it failed: --clients stubborn"
     drawn = spec.world is not None and "rate" in spec.world.drawn

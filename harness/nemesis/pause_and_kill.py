@@ -12,7 +12,7 @@ from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.kill import KILLS, Killed
-from harness.nemesis.pause import PAUSES
+from harness.nemesis.pause import PAUSES, PauseProbe
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -71,6 +71,7 @@ class PauseAndKill:
             for node in replicas:
                 system.paused.add(node)
                 await system.env.pause(node)
+                silenced.probe.start(node)
             await asyncio.sleep(arguments["behind_ms"] / 1000)
             await system.env.kill(primary)
             system.down.add(primary)
@@ -87,12 +88,14 @@ class Silenced(Killed):
     def __init__(self, system: System[Any, Any], primary: str, replicas: list[str]) -> None:
         super().__init__(system, primary, system.target.topology().is_primary(primary))
         self.did["paused"] = replicas
+        self.probe = PauseProbe(system.env)
         self._replicas = replicas
 
     async def resume(self) -> None:
         """Resume each replica that is paused. Raises `EnvironmentFailed` after that."""
         failed: EnvironmentFailed | None = None
         for node in self._replicas:
+            self.probe.stop(node)
             if node in self._system.paused:
                 try:
                     await self._system.env.resume(node)
@@ -107,7 +110,7 @@ class Silenced(Killed):
             await self.resume()
         finally:
             effect = await super().heal()
-        return effect
+        return self.probe.effect(*effect)
 
 
 def _lease_ms(target: Target) -> int:

@@ -9,8 +9,8 @@ from msgspec import Meta
 
 from harness.environments.protocol import CanPause, Environment
 from harness.nemesis.availability import lacking
-from harness.nemesis.pause import PAUSES
-from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, NoPrimary, Traits
+from harness.nemesis.pause import PAUSES, PauseProbe
+from harness.nemesis.protocol import Arguments, DrawContext, Layer, NoPrimary, Traits
 from harness.nemesis.restart import Done
 from harness.nemesis.system import System
 from harness.targets import HasLease, Target
@@ -53,6 +53,7 @@ class PauseAtLease:
 
     async def inject(self, system: System[CanPause, HasLease], arguments: Arguments) -> Done:
         pauses: list[dict[str, Any]] = []
+        probe = PauseProbe(system.env)
         for ms in arguments["pauses_ms"]:
             node = _running_primary(system)
             if node is None:
@@ -60,16 +61,18 @@ class PauseAtLease:
             system.paused.add(node)
             try:
                 await system.env.pause(node)
+                probe.start(node)
                 stopped = await system.env.state(node) == "paused"
                 await asyncio.sleep(ms / 1000)
             finally:
+                probe.stop(node)
                 await system.env.resume(node)
                 system.paused.discard(node)
             pauses.append({"node": node, "ms": ms, "stopped": stopped})
             await asyncio.sleep(_between_ms(system.target) / 1000)
         if not pauses:
             raise NoPrimary
-        return Done({"pauses": pauses}, Effect(any(p["stopped"] for p in pauses), {}))
+        return Done({"pauses": pauses}, probe.effect(any(p["stopped"] for p in pauses), {}))
 
 
 def _running_primary(system: System[CanPause, HasLease]) -> str | None:

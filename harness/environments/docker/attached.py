@@ -12,6 +12,7 @@ import json
 import sys
 import time
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Any
 
 from harness.environments.cuts import Placed
@@ -41,7 +42,7 @@ from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.preload.orders import Machine
 from harness.environments.processes import tail
-from harness.environments.protocol import EnvironmentOptions, Exit
+from harness.environments.protocol import EnvironmentOptions, Exit, count_lines, was_killed
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError
@@ -82,6 +83,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
         self._logging: dict[str, None] = {}  # processes whose logs the engine can read
         self._run_dir = options.run_dir.absolute()
         self._since = 0
+        self._exited_at: dict[int, float] = {}  # Unix time by index in `exits`, until it is used
         self._killed: dict[str, None] = {}  # ids
         self._settings: dict[str, dict[str, Any]] = {}  # of the connections to networks, by node
         self._deaths = Deaths(self._client, labels[0], self._died)
@@ -179,7 +181,8 @@ class AttachedContainers(OnRealNetwork, Preloading):
     def _died(self, container: str, code: int) -> None:
         for node, each in self._containers.items():
             if each.id == container:
-                expected = container in self._killed
+                expected = container in self._killed and was_killed(code)
+                self._exited_at[len(self.exits)] = time.clock_gettime(time.CLOCK_REALTIME)
                 self.exits.append(Exit(process=node, code=code, time=self.now(), expected=expected))
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
@@ -237,10 +240,10 @@ class AttachedContainers(OnRealNetwork, Preloading):
             return "its log is with its logging driver"
         return tail(await self._logged(process), lines)
 
-    async def _logged(self, process: str) -> str:
-        """Return what a container has logged since the run began."""
+    async def _logged(self, process: str, until: float | None = None) -> str:
+        """Return what a container has logged since the run began. `until`: a Unix time."""
         container = self._containers[process]
-        out = await in_thread(container.logs, since=self._since)
+        out = await in_thread(container.logs, since=self._since, until=until)
         return str(out.decode(errors="replace"))
 
     async def logs(self) -> dict[str, str | None]:
@@ -252,6 +255,11 @@ class AttachedContainers(OnRealNetwork, Preloading):
                 found[node] = None
                 continue
             (self._run_dir / "logs" / f"{node}.log").write_text(text)
+        while self._exited_at:
+            i, until = self._exited_at.popitem()
+            if found.get(process := self.exits[i].process) is not None:
+                lines = count_lines(await self._logged(process, until))
+                self.exits[i] = replace(self.exits[i], log_lines=lines)
         return found
 
     async def stop(self) -> None:

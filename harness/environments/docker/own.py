@@ -8,6 +8,7 @@ import ipaddress
 import os
 import secrets
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,13 @@ from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import tail, write_files
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
+from harness.environments.protocol import (
+    EnvironmentOptions,
+    Exit,
+    ProcessSpec,
+    count_lines,
+    was_killed,
+)
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError
@@ -71,6 +78,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         self._names: dict[str, str] = {}  # process by id of container
         self._killed: dict[str, None] = {}  # ids
         self._earlier: dict[str, str] = {}  # what earlier containers of a process logged
+        self._exit_index: dict[str, int] = {}  # in `exits`, by id
+        self._log_lines: dict[str, int] = {}  # at the last read of each container's log, by id
         self._docker_network: Any = None
         self._deaths = Deaths(self._client, f"{RUN}={self._tag}", self._died)
 
@@ -155,7 +164,7 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         write_files(Path(self.data_dir(spec.name)), spec)
         old = self._containers.pop(spec.name, None)
         if old is not None:
-            self._earlier[spec.name] = self._earlier.get(spec.name, "") + await _logged(old)
+            self._earlier[spec.name] = await self._whole_log(spec.name, old)
             await in_thread(old.remove, force=True)
         container = await in_thread(self._create, self.preloaded(spec))
         self._containers[spec.name] = container
@@ -204,7 +213,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
     def _died(self, container: str, code: int) -> None:
         process = self._names.get(container)
         if process is not None:
-            expected = container in self._killed
+            expected = container in self._killed and was_killed(code)
+            self._exit_index[container] = len(self.exits)
             self.exits.append(Exit(process=process, code=code, time=self.now(), expected=expected))
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
@@ -245,16 +255,24 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         container = self._containers.get(process)
         return "" if container is None else tail(await _logged(container), lines)
 
+    async def _whole_log(self, process: str, container: Any) -> str:
+        """Return what a process has logged in its earlier containers and in this one."""
+        text = self._earlier.get(process, "") + await _logged(container)
+        self._log_lines[container.id] = count_lines(text)
+        return text
+
     async def logs(self) -> dict[str, str | None]:
         found: dict[str, str | None] = {}
         for process, container in self._containers.items():
             try:
-                text = self._earlier.get(process, "") + await _logged(container)
+                text = await self._whole_log(process, container)
             except EnvironmentFailed:  # somebody removed it
                 found[process] = None
                 continue
             found[process] = text
             (self._run_dir / "logs" / f"{process}.log").write_text(text)
+        for id, i in self._exit_index.items():  # a container logs nothing after its exit
+            self.exits[i] = replace(self.exits[i], log_lines=self._log_lines.get(id))
         return found
 
     async def stop(self) -> None:

@@ -16,7 +16,7 @@ from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import tail
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
+from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec, was_killed
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
 from harness.environments.ssh import packages, scripts
@@ -170,6 +170,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
     async def start(self, spec: ProcessSpec) -> None:
         if not spec.argv:
             raise EnvironmentFailed(f"{spec.name} can't run as a real process")
+        if self._states.get(spec.name) == "dead" and spec.name not in self._ended:
+            await self._run(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
+            await self._look(self.processes[spec.name])  # the start would erase the exit code
         await self._place(spec.name)
         self._starts[spec.name] = self._starts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
@@ -190,8 +193,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        self._killed[process] = None
+        await self._look(self.processes[process])  # an earlier exit is not the harness' doing
         if await self.state(process) != "dead":
+            self._killed[process] = None
             await self._run(process, scripts.kill(self._hosts.folder, process))
         await self._look(self.processes[process])
         await self.proxy.died(process, drop_held=drop_held)
@@ -237,15 +241,20 @@ class SshEnvironment(OnRealNetwork, Preloading):
             self._states[process] = "dead" if ended else "paused" if state in "Tt" else "running"
             if code and process not in self._ended:
                 self._ended[process] = None
-                number = int(code[1])
-                self.exits.append(
-                    Exit(
-                        process=process,
-                        code=128 - number if number > 128 else number,
-                        time=self.now(),
-                        expected=process in self._killed,
-                    )
-                )
+                self.exits.append(self._exit(process, code[1], int(code[2])))
+
+    def _exit(self, process: str, status: str, log_lines: int) -> Exit:
+        """Return an exit. `status`: as the shell reports it, or `?` for a daemon."""
+        killed = process in self._killed
+        number = 128 + 9 if status == "?" else int(status)
+        return Exit(
+            process=process,
+            code=128 - number if number > 128 else number,
+            time=self.now(),
+            expected=killed and was_killed(number),
+            code_known=killed or status != "?",
+            log_lines=log_lines,
+        )
 
     # --- logs, the end
 
@@ -257,6 +266,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     async def logs(self) -> dict[str, str | None]:
         found: dict[str, str | None] = {}
+        for node in self.nodes:
+            with contextlib.suppress(EnvironmentFailed):
+                await self._look(node)  # notices exits since the last poll
         for process in self._states:
             try:
                 text = found[process] = await self._log(process)

@@ -1,9 +1,10 @@
-"""The scripts that run on hosts, for POSIX sh. Functions are pure.
+"""The scripts that run on hosts, for POSIX sh.
 
-Each run has a folder on each host. In it are, by process, NAME.sh, how to start it, NAME.pid,
-NAME.code once it has ended, and data/NAME; `beat`, which the harness renews; `undo.sh`, which takes
-back all that the run did; and `watchdog.sh`, which runs that when `beat` has not changed for
-`GONE_S`.
+Each run has a folder on each host. For each process it contains NAME.sh, which runs the process;
+NAME.keep, which starts NAME.sh and records the exit in NAME.code; NAME.pid; NAME.marker (see
+`harness.environments.process_tree`); and data/NAME. For the run it contains `beat`, which the
+harness renews; `undo.sh`, which cleans up; and `watchdog.sh`, which runs `undo.sh` when `beat` has
+not changed for `GONE_S`.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ import base64
 import shlex
 from collections.abc import Mapping, Sequence
 
+from harness.environments.process_tree import new_marker
 from harness.environments.shaping import stop_script
+from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 
 BEAT_S = 1.0
 GONE_S = 30
@@ -52,7 +55,7 @@ def undo(folder: str, table: str, more: str = "true") -> str:
 
     After a restart of the host a process id may be somebody else's: ours work in the folder."""
     return (
-        f"{PATHS}"
+        f"{PATHS}{FUNCTIONS}"
         "undo() {\nfailed=\n"
         "if command -v nft >/dev/null; then\n"
         f"  nft delete table inet {table} 2>/dev/null\n"
@@ -63,9 +66,8 @@ def undo(folder: str, table: str, more: str = "true") -> str:
         '  [ -e "$file" ] || continue\n'
         '  [ -e "${file%.pid}.code" ] && continue\n'
         '  pid=$(cat "$file")\n'
-        f'  case "$(readlink /proc/$pid/cwd)" in {folder}/*) ;; *) continue;; esac\n'
-        "  kill -CONT $pid 2>/dev/null\n"
-        "  kill -9 $(cat /proc/$pid/task/*/children 2>/dev/null) $pid 2>/dev/null\n"
+        f'  case "$(readlink /proc/$pid/cwd)" in {folder}/*) ;; *) pid=0;; esac\n'
+        '  tree_signal KILL "$pid" "$(cat "${file%.pid}.marker")"\n'
         "done\n"
         '[ -z "$failed" ] || return 1\n'
         # What started the processes notes their ends in the folder, a moment later.
@@ -134,48 +136,78 @@ def start(
     """Start a process in its data directory, for the `number`th time; print what went wrong."""
     base, data = f"{folder}/{process}", f"{folder}/data/{process}"
     exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
-    command = f"{exports}cd {data}\nexec {shlex.join(argv)}\n"
-    keep = (
-        f"sh {base}.sh & pid=$!; echo $pid > {base}.pid; wait $pid; echo {number} $? > {base}.code"
-    )
+    marker = new_marker()
+    command = f"{set_marker(marker)}{exports}cd {data}\nexec {shlex.join(argv)}\n"
     lines = [f"{unless_undone(folder)}set -e", "umask 077"]
-    lines += [f"mkdir -p {data}", f"rm -f {base}.pid {base}.code"]
+    lines += [f"mkdir -p {data}", f"rm -f {base}.pid {base}.code", f"echo {marker} > {base}.marker"]
     lines += [_write(f"{data}/{name}", content) for name, content in files.items()]
     lines += [
         _write(f"{base}.sh", command.encode()),
-        f"setsid sh -c '{keep}' >> {base}.log 2>&1 </dev/null &",
+        _write(f"{base}.keep", _keep(base, number, marker).encode()),
+        f"setsid sh {base}.keep >> {base}.log 2>&1 </dev/null &",
         _wait(f"-s {base}.pid", "it does not start"),
     ]
     return "\n".join(lines) + "\n"
 
 
+def _keep(base: str, number: int, marker: int) -> str:
+    """Run a process and wait for its exit; if it launches a daemon that listens on a port, wait for
+    the daemon. Then kill the remaining descendants, and write the number of the start, the exit
+    code (`?` for a daemon) and the number of lines in the log."""
+    tree = f"0 {marker}"
+    return f"""{FUNCTIONS}
+sh {base}.sh & pid=$!
+echo $pid > {base}.pid
+wait $pid; code=$?
+for i in $(seq 100); do
+  [ $code = 0 ] && [ -n "$(tree_members {tree})" ] || break
+  pid=$(tree_listener {tree})
+  [ -n "$pid" ] || {{ sleep 0.1; continue; }}
+  echo $pid > {base}.new && mv {base}.new {base}.pid
+  while grep -q '^State:.[^ZX]' /proc/$pid/status 2>/dev/null; do sleep 0.1; done
+  code='?'
+done
+tree_signal KILL {tree}
+for i in $(seq 100); do [ -n "$(tree_members {tree})" ] || break; sleep 0.01; done
+echo {number} "$code" $(awk 'END {{ print NR }}' {base}.log) > {base}.new
+mv {base}.new {base}.code
+"""
+
+
+def _tree(base: str) -> str:
+    """Return the arguments of the `tree_` functions that select a process and its descendants."""
+    return f'"$(cat {base}.pid)" "$(cat {base}.marker)"'
+
+
 def states(folder: str, processes: Sequence[str]) -> str:
-    """Print a line for each process: its name, and the state of the kernel, or `dead`, the number
-    of the start, and its exit code. A process that was killed may stay a zombie."""
+    """Print a line for each process: its name, and the state of the kernel, or `dead` and the
+    content of NAME.code. The state is Z while the exit is being recorded."""
     return (
-        f"cd {folder} || exit 1\n"
+        f"{FUNCTIONS}cd {folder} || exit 1\n"
         f"for name in {' '.join(processes)}; do\n"
         '  if [ -e $name.code ]; then echo "$name dead $(cat $name.code)"; continue; fi\n'
         '  [ -e $name.pid ] || { echo "$name dead"; continue; }\n'
         '  state=$(sed "s/.*) //" /proc/$(cat $name.pid)/stat 2>/dev/null | cut -c1)\n'
-        '  echo "$name ${state:-Z}"\n'
+        f'  case "$state" in [RSD]) ;; *) state=$(tree_state {_tree("$name")});; esac\n'
+        '  echo "$name $state"\n'
         "done\n"
     )
 
 
 def kill(folder: str, process: str) -> str:
-    """SIGKILL a process and its children, and wait for its end."""
-    base = f"{folder}/{process}"
-    return (
-        f"pid=$(cat {base}.pid)\n"
-        "kill -9 $(cat /proc/$pid/task/*/children 2>/dev/null) $pid 2>/dev/null\n"
-        f"for i in $(seq 100); do [ -e {base}.code ] && exit 0; sleep 0.02; done\n"
-        'echo "it did not end" >&2; exit 1\n'
-    )
+    """SIGKILL a process and its descendants, and wait until its exit is recorded."""
+    return signal(folder, process, "KILL") + await_exit(folder, process)
+
+
+def await_exit(folder: str, process: str) -> str:
+    """Wait until the exit of a process is recorded."""
+    return _wait(f"-e {folder}/{process}.code", "it did not end") + "\n"
 
 
 def signal(folder: str, process: str, name: str) -> str:
-    return f"kill -{name} $(cat {folder}/{process}.pid)\n"
+    """Signal a process and its descendants, unless it has exited: its pid may have been reused."""
+    base = f"{folder}/{process}"
+    return f"{FUNCTIONS}[ -e {base}.code ] || tree_signal {name} {_tree(base)}\n"
 
 
 def listening() -> str:

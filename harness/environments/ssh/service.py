@@ -103,7 +103,9 @@ class SshServiceEnvironment(OnRealNetwork):
             return state
         known = self._pids.pop(process, None)
         if known not in (None, pid):
-            self.exits.append(Exit(process=process, code=-1, time=self.now(), expected=False))
+            self.exits.append(
+                Exit(process=process, code=-1, time=self.now(), expected=False, code_known=False)
+            )
         if pid:
             self._pids[process] = pid
         return state

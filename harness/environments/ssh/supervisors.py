@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 
+from harness.environments.ssh.process_tree import FUNCTIONS
 from harness.environments.ssh.scripts import PATHS
 
 
@@ -11,8 +12,10 @@ def functions(service: str) -> str:
     """Return the definitions of `service_pid`, `service_start` and `service_stop` for whichever
     supervisor of the host has a service of this name; the script ends if none has."""
     name = shlex.quote(service)
-    return f"""{PATHS}
+    return f"""{PATHS}{FUNCTIONS}
+service_cgroup=
 if [ -d /run/systemd/system ] && systemctl cat {name} >/dev/null 2>&1; then
+  service_cgroup=$(systemctl show -p ControlGroup --value {name})
   service_pid() {{ systemctl show -p MainPID --value {name}; }}
   service_start() {{
     systemctl reset-failed {name} 2>/dev/null
@@ -40,21 +43,24 @@ service_alive() {{
   pid=$(service_pid)
   [ -n "$pid" ] && [ "$pid" -gt 1 ] 2>/dev/null && [ -e /proc/$pid ]
 }}
+# Calls a `tree_` function for the server, its descendants, and the members of its control group.
+service_tree() {{ "$@" "$pid" "" "$service_cgroup"; }}
 """
 
 
 STATE = """
 service_alive || { echo dead; exit 0; }
 state=$(sed "s/.*) //" /proc/$pid/stat 2>/dev/null | cut -c1)
+case "$state" in [Tt]) state=$(service_tree tree_state);; esac
 echo "${state:-Z}" $pid
 """
 # The supervisor would start a killed server again at once: it is told to leave it stopped.
 KILL = """
-service_alive && kill -9 $pid
+service_alive && service_tree tree_signal KILL
 service_stop
 """
-PAUSE = "service_alive && kill -STOP $pid\n"
-RESUME = "service_alive && kill -CONT $pid\n"
+PAUSE = "service_alive && service_tree tree_signal STOP\n"
+RESUME = "service_alive && service_tree tree_signal CONT\n"
 START = """
 said=$(service_start 2>&1)
 for i in $(seq 50); do service_alive && exit 0; sleep 0.1; done
@@ -67,7 +73,7 @@ RESTORE = """
 started=
 for i in 1 2 3 4 5 6 7 8; do
   if service_alive; then
-    kill -CONT $pid 2>/dev/null
+    service_tree tree_signal CONT 2>/dev/null
     [ -z "$started" ] && exit 0
     sleep 1
     [ -e /proc/$pid ] && exit 0

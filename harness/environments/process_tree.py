@@ -1,0 +1,127 @@
+"""Finds and signals all descendants of a server on this machine.
+
+Neither the process group nor the parent identifies them all: PostgreSQL's backends have groups of
+their own, and a daemon has neither its launcher's session nor a living parent. Each server
+therefore gets a random *marker*, which its descendants inherit: the soft value of RLIMIT_LOCKS, a
+limit that Linux has not enforced since 2.4.25. An environment variable would not work, because
+Redis and PostgreSQL overwrite /proc/PID/environ with their process title.
+
+Without /proc, as on macOS, only the process group is signalled.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import secrets
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final, NamedTuple
+
+RLIMIT_LOCKS: Final = 10  # the module `resource` has no name for it
+STOPPED: Final = ("T", "t")
+MAX_SCANS: Final = 100  # bounds the race with a process that keeps forking
+_HAS_PROC: Final = sys.platform == "linux" and os.path.exists("/proc/self/stat")
+
+
+class Status(NamedTuple):
+    """A living process. `state`: the kernel's letter, such as R, S or T. `started`: in clock ticks
+    since boot."""
+
+    state: str
+    parent: int = 0
+    session: int = 0
+    started: int = 0
+
+
+def new_marker() -> int:
+    """Return a marker that fits a 32-bit limit and is far above any real number of locks."""
+    return 2**30 + secrets.randbelow(2**30 - 1)
+
+
+def set_marker(marker: int) -> None:
+    """Mark the calling process and its future descendants, if the hard limit allows it."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, ValueError):
+            resource.setrlimit(RLIMIT_LOCKS, (marker, resource.getrlimit(RLIMIT_LOCKS)[1]))
+
+
+class ProcessTree:
+    """A session leader and its descendants, including those that outlive it."""
+
+    def __init__(self, leader: int, marker: int | None = None) -> None:
+        self.leader = leader
+        self.marker = marker
+        found = status(leader)
+        self._started = None if found is None else found.started
+
+    def members(self) -> dict[int, Status]:
+        """Return the living members by pid, parents before their children."""
+        if not _HAS_PROC:
+            found = status(self.leader)
+            return {} if found is None else {self.leader: found}
+        pids = (int(name) for name in os.listdir("/proc") if name.isdecimal())
+        living = {pid: found for pid in pids if (found := status(pid)) is not None}
+        reused = self.leader in living and living[self.leader].started != self._started
+        session = None if reused else self.leader  # the pid of a launcher is free once it exits
+        known = {p for p, s in living.items() if s.session == session or self._is_marked(p)}
+        children: dict[int, list[int]] = {}
+        for pid, each in living.items():
+            children.setdefault(each.parent, []).append(pid)
+        order = [pid for pid in sorted(known) if living[pid].parent not in known]
+        for pid in order:  # grows; `su` and `sudo` may reset the limits of a child
+            order += children.pop(pid, ())
+        return {pid: living[pid] for pid in order}
+
+    def _is_marked(self, pid: int) -> bool:
+        if sys.platform != "linux" or self.marker is None:
+            return False
+        try:
+            return resource.prlimit(pid, RLIMIT_LOCKS)[0] == self.marker
+        except OSError:  # it has exited, or belongs to another user and can't be signalled
+            return False
+
+    def signal(self, number: signal.Signals) -> list[int]:
+        """Signal every member, also those forked meanwhile, and return their pids.
+
+        Parents are stopped and killed first and continued last, so that a launcher never reacts to
+        the signal that its child got.
+        """
+        signalled: dict[int, None] = {}
+        for _ in range(MAX_SCANS if _HAS_PROC else 0):
+            new = [pid for pid in self.members() if pid not in signalled]
+            for pid in reversed(new) if number == signal.SIGCONT else new:
+                signalled[pid] = None
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, number)
+            if not new or number == signal.SIGCONT:
+                break
+        if not _HAS_PROC:
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.leader, number)
+        return list(signalled)
+
+    def is_stopped(self) -> bool:
+        """Return whether no member can run. One in uninterruptible sleep stops when it wakes."""
+        states = [each.state for each in self.members().values()]
+        return any(s in STOPPED for s in states) and all(s in (*STOPPED, "D") for s in states)
+
+
+def status(pid: int) -> Status | None:
+    """Return the status of a process; None if it has exited."""
+    if not _HAS_PROC:
+        ps = ["ps", "-o", "stat=", "-p", str(pid)]
+        state = subprocess.run(ps, capture_output=True, text=True, check=False).stdout.strip()[:1]
+        return None if state in ("", "Z") else Status(state)
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        state, threads = fields[0].decode(), int(fields[17])
+    except (OSError, IndexError):  # it exited before or during the read
+        return None
+    # The main thread is a zombie while other threads still hold the files and ports.
+    if state in ("Z", "X") and threads <= 1:
+        return None
+    return Status(state, parent=int(fields[1]), session=int(fields[3]), started=int(fields[19]))

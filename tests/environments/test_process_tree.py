@@ -1,0 +1,245 @@
+"""Kills and pauses reach all descendants of a server, on this machine and by the ssh scripts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from harness.environments.process_tree import status
+from harness.environments.processes import Processes
+from harness.environments.protocol import Exit, ProcessSpec
+from harness.environments.proxy_control import ProxyControl
+from harness.environments.ssh import scripts, supervisors
+from harness.environments.ssh.process_tree import FUNCTIONS
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")]
+
+# Each argument is a chain of descendants, one letter per fork: c is a plain child, g has its own
+# process group, s its own session, and d is a daemon whose parent exits. With `launch` the first
+# process exits too. Every process that stays writes its pid; the ends of chains listen.
+FAMILY = """
+import os, socket, sys, time
+def stay(listens):
+    os.closerange(3, 256)
+    held = socket.create_server(("127.0.0.1", 0)) if listens else None
+    with open("pids", "a") as file:
+        file.write(f"{os.getpid()}\\n")
+    os.chdir("/")
+    time.sleep(60)
+    os._exit(0)
+for chain in sys.argv[2:]:
+    if os.fork() == 0:
+        for i, step in enumerate(chain):
+            if i and os.fork():
+                stay(False)
+            if step == "g":
+                os.setpgid(0, 0)
+            if step in "sd":
+                os.setsid()
+            if step == "d" and os.fork():
+                os._exit(0)
+        stay(True)
+if sys.argv[1] != "launch":
+    stay(False)
+"""
+
+
+def family(mode: str, *chains: str) -> tuple[list[str], int]:
+    """Return the command, and the number of processes that stay."""
+    argv = [sys.executable, "-IS", "-c", FAMILY, mode, *chains]
+    return argv, sum(map(len, chains)) + (mode != "launch")
+
+
+def random_family(seed: int) -> tuple[list[str], int]:
+    rng = random.Random(seed)
+    chains = ["".join(rng.choices("cgsd", k=rng.randint(1, 3))) for _ in range(2)]
+    return family("launch" if seed % 2 else "stay", "d", *chains)
+
+
+def states(pids: list[int]) -> set[str | None]:
+    return {None if (found := status(pid)) is None else found.state for pid in pids}
+
+
+async def until(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 20
+    while not holds():
+        assert time.monotonic() < deadline
+        await asyncio.sleep(0.01)
+
+
+async def pids_in(folder: Path, count: int) -> list[int]:
+    file = folder / "pids"
+    await until(lambda: file.exists() and len(file.read_text().split()) == count)
+    return [int(word) for word in file.read_text().split()]
+
+
+def sh(script: str) -> str:
+    return subprocess.run(["sh"], input=script, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.fixture
+def bystander() -> Iterator[None]:
+    """A process that no signal may reach."""
+    with subprocess.Popen(["sleep", "60"]) as process:
+        yield
+        found = states([process.pid])
+        process.kill()
+    assert found <= {"S", "R"}
+
+
+@pytest.mark.usefixtures("bystander")
+@pytest.mark.parametrize("seed", range(6))
+def test_signals_reach_every_descendant(tmp_path: Path, seed: int) -> None:
+    argv, count = random_family(seed)
+    exits: list[Exit] = []
+
+    async def main() -> None:
+        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        try:
+            await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
+            pids = await pids_in(tmp_path / "data" / "n1", count)
+            await asyncio.sleep(0.05)
+            await until(lambda: not exits)  # the exit of a launcher is not that of its server
+            await processes.pause("n1")
+            assert (processes.state("n1"), states(pids)) == ("paused", {"T"})
+            os.kill(pids[-1], signal.SIGCONT)
+            assert processes.state("n1") == "running"
+            processes.resume("n1")
+            assert states(pids) <= {"S", "R"}
+            await (processes.kill("n1") if seed < 4 else processes.stop_all())
+            assert (processes.state("n1"), states(pids)) == ("dead", {None})
+        finally:
+            await processes.stop_all()
+
+    asyncio.run(main())
+    assert [(each.code, each.expected) for each in exits] == [(-9, True)]
+
+
+@pytest.mark.parametrize("mode", ["stay", "launch"])
+def test_an_exit_is_recorded_and_leaves_no_descendant(tmp_path: Path, mode: str) -> None:
+    argv, count = family(mode, "dd")
+    exits: list[Exit] = []
+
+    async def main() -> None:
+        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        try:
+            await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
+            pids = await pids_in(tmp_path / "data" / "n1", count)
+            await asyncio.sleep(0.05)
+            await until(lambda: not exits)
+            listener = next(p for p in pids if len(os.listdir(f"/proc/{p}/fd")) > 3)
+            os.kill(listener if mode == "launch" else processes.pid("n1"), signal.SIGTERM)
+            await until(lambda: states(pids) == {None})
+            assert processes.state("n1") == "dead"
+        finally:
+            await processes.stop_all()
+
+    asyncio.run(main())
+    assert [(each.expected, each.code_known) for each in exits] == [(False, mode == "stay")]
+
+
+def test_a_kill_does_not_claim_an_earlier_exit(tmp_path: Path) -> None:
+    exits: list[Exit] = []
+
+    async def main() -> None:
+        processes = Processes(tmp_path, exits, time.monotonic_ns)
+        spec = ProcessSpec(name="n1", node="n1", argv=["sh", "-c", "echo a; echo b; exit 3"])
+        for _ in range(2):
+            await processes.start(spec)
+            while status(processes.pid("n1")):  # blocks, so that the exit is not recorded yet
+                pass
+            await processes.kill("n1")
+
+    asyncio.run(main())
+    assert [(e.code, e.expected, e.log_lines) for e in exits] == [(3, False, 2), (3, False, 4)]
+
+
+def test_the_proxy_kills_daemons_when_the_harness_is_gone(tmp_path: Path) -> None:
+    argv, count = family("launch", "d", "sd")
+
+    async def main() -> None:
+        processes = Processes(tmp_path, [], time.monotonic_ns)
+        proxy = ProxyControl(tmp_path / "proxy.log", 0)
+        await proxy.open()
+        try:
+            await processes.start(ProcessSpec(name="n1", node="n1", argv=argv))
+            pids = await pids_in(tmp_path / "data" / "n1", count)
+            await proxy.guard("n1", processes.pid("n1"), guard=True, marker=processes.marker("n1"))
+            await proxy.close()
+            await until(lambda: states(pids) == {None})
+        finally:
+            await proxy.close()
+            await processes.stop_all()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("bystander")
+@pytest.mark.parametrize("seed", range(4))
+def test_the_scripts_for_hosts_reach_every_descendant(tmp_path: Path, seed: int) -> None:
+    argv, count = random_family(seed)
+    path = tmp_path / "run"
+    path.mkdir()
+    (path / "beat").touch()
+    folder, undo = str(path), scripts.undo(str(path), "harness_test")
+
+    def state() -> list[str]:
+        return sh(scripts.states(folder, ["n1"])).split()[1:]
+
+    async def main() -> None:
+        sh(scripts.start(folder, "n1", argv, {}, {}, 1))
+        pids = await pids_in(path / "data" / "n1", count)
+        await until(lambda: int((path / "n1.pid").read_text()) in pids)
+        sh(scripts.signal(folder, "n1", "STOP"))
+        await until(lambda: states(pids) == {"T"})
+        assert state() == ["T"]
+        sh(scripts.signal(folder, "n1", "CONT"))
+        assert states(pids) <= {"S", "R"}
+        if seed < 2:
+            sh(scripts.kill(folder, "n1"))
+            assert state()[:3] == ["dead", "1", "?" if seed % 2 else "137"]
+        else:
+            sh(undo)
+        await until(lambda: states(pids) == {None})
+
+    try:
+        asyncio.run(main())
+    finally:
+        sh(undo)
+
+
+def test_without_a_pid_and_a_marker_the_scripts_select_nothing() -> None:
+    assert sh(f'{FUNCTIONS}tree_members "" "" ""; tree_members 0 " " /; tree_members 1') == ""
+
+
+def test_a_service_is_paused_and_killed_with_its_descendants(tmp_path: Path) -> None:
+    argv, count = family("stay", "sg", "c")
+    functions = supervisors.functions("db")
+
+    async def main(pid: int) -> None:
+        fake = f"sv() {{ true; }}\nSVDIR={tmp_path}\nsystemctl() {{ false; }}\n{functions}"
+        (tmp_path / "db" / "supervise").mkdir(parents=True)
+        (tmp_path / "db" / "supervise" / "pid").write_text(str(pid))
+        pids = await pids_in(tmp_path, count)
+        sh(fake + supervisors.PAUSE)
+        await until(lambda: states(pids) == {"T"})
+        assert sh(fake + supervisors.STATE).split() == ["T", str(pid)]
+        sh(fake + supervisors.RESUME)
+        assert states(pids) <= {"S", "R"}
+        sh(fake + supervisors.KILL)
+        await until(lambda: states(pids) == {None})
+
+    with subprocess.Popen(argv, cwd=tmp_path) as process:
+        try:
+            asyncio.run(main(process.pid))
+        finally:
+            process.kill()
