@@ -7,7 +7,7 @@ would find by calling `step` very often. The checker relies on them, so they mus
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from harness.history.columns import Marker
 
@@ -25,9 +25,9 @@ class AllBut(NamedTuple):
 
 
 class Model(Protocol):
-    """A sequential specification. A model may have
+    """A sequential specification. `recurs`: False if no state can come back after it was left,
+    which shortens the search; a model without it is checked as if it were True. A model may have
 
-    - `recurs`: False if no state can come back after it was left, which shortens the search;
     - `beyond`: operations without which a simpler model has the same histories;
     - `cost`: that of a step, as a multiple of a register's: the higher, the less a witness is
       shrunk;
@@ -37,6 +37,9 @@ class Model(Protocol):
     An operation is `f`, `value` (lists as tuples) and `known`: whether it completed, so that
     `value` has its result. The value of an unknown operation is that of its invocation.
     """
+
+    if not TYPE_CHECKING:  # a type checker would demand it of every model
+        recurs: bool = True
 
     def init(self) -> Hashable: ...
 
@@ -194,7 +197,7 @@ class Constrained(Protocol):
 
 
 @runtime_checkable
-class Placing(Model, Protocol):
+class Placing(Protocol):
     """A model that can tell from a whole history when operations of unknown outcome took effect."""
 
     def placed(self, operations: Sequence[Operation]) -> Sequence[tuple[int, int, int]] | None:
@@ -204,7 +207,7 @@ class Placing(Model, Protocol):
 
 
 @runtime_checkable
-class Deciding(Model, Protocol):
+class Deciding(Protocol):
     """A model that decides some histories without a search."""
 
     def decided(self, operations: Sequence[Operation]) -> bool | None:

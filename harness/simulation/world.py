@@ -196,6 +196,8 @@ class World:
                 return name
         return next((n for n, m in self.places.items() if m.ip == host), host)
 
+    named = process_at  # its name in the first release
+
     def note(self, what: str) -> None:
         self.trace.text.add(self.loop.now_ns, what)
 

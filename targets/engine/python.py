@@ -106,6 +106,16 @@ class PythonEngine:
                 break
         return call
 
+    def plain(self, key: bytes) -> bytes | None:
+        """Return the string at a key, None if the key is absent. Raises KeyError if it is of
+        another type or has a TTL."""
+        value = self._values.get(key)
+        if value is None:
+            return None
+        if type(value) is not bytes or key in self._expires:
+            raise KeyError(key)
+        return value
+
     def strings(self) -> tuple[Mapping[bytes, Any], Container[bytes]]:
         """Return the values by key, of which strings are `bytes`, and the keys with a time to live.
         Both change with the data."""

@@ -6,12 +6,12 @@ the two it is.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.environments.protocol import CanAdopt, CanStart, Remote
+from harness.environments.protocol import CanAdopt, CanStart, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from targets.control import ControlPath, fields
@@ -45,8 +45,16 @@ class Deployment:
     `trims`: whether the logs are trimmed during the run."""
 
     def __init__(
-        self, env: CanStart, control: ControlPath, specs: Specs, azs: Sequence[str], secret: bytes
+        self,
+        env: CanStart,
+        control: ControlPath,
+        specs: Specs,
+        azs: Sequence[str],
+        secret: bytes,
+        spec_of: Callable[[str], ProcessSpec] | None = None,
     ) -> None:
+        """`spec_of`: returns how to start a process, by default as `specs` describes it."""
+        self._spec_of = spec_of or specs.of
         self.store = OBJECTS if OBJECTS in env.processes else None
         self.trims = SNAPSHOTTER in env.processes
         self._env = env
@@ -63,7 +71,7 @@ class Deployment:
 
     async def start(self, process: str) -> None:
         """Start a process that does not run."""
-        await self._env.start(self._specs.of(process))
+        await self._env.start(self._spec_of(process))
 
     def objects(self) -> ObjectStore | None:
         """Return the object store as the harness sees it, None without snapshots."""

@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from harness.clients import RedisConnection
-from harness.environments.protocol import CanAdopt, CanStart, Environment, Remote
+from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import RealHost
 from harness.targets import Digests, Disturbance, LogEntry, Promise, TargetInfo, TargetOptions
@@ -83,6 +83,7 @@ class MemoryDB(OperatorCommands):
                 "--binary: the reference is part of the harness and runs no other binary"
             )
         self.env = env
+        self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
         self.options = options = _with_password(options, env)
         self.parts = copy.copy(self.parts)  # of this run alone: it has a secret
         self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
@@ -114,11 +115,17 @@ class MemoryDB(OperatorCommands):
         if not isinstance(env, CanStart):
             assert isinstance(env, CanAdopt)
             return Attachment(env, self.control, self.azs, secret)
-        specs = Specs(
+        self._specs = specs = Specs(
             env, self.parts, self.module, configuration, azs=self.azs, shards=self.shards,
             logs=self.auditor.logs, bug=self._planted.argv,
         )  # fmt: skip
-        return Deployment(env, self.control, specs, self.azs, secret)
+        return Deployment(env, self.control, specs, self.azs, secret, self.spec)
+
+    def spec(self, process: str) -> ProcessSpec:
+        """Return how to start a node, an AZ, the snapshotter or the object store now. Every start
+        and restart calls it, so a subclass can change the command line or the variables."""
+        assert self.starter is not None, "the harness does not start processes that already run"
+        return self._specs.of(process)
 
     def copies(self, shard: str) -> LogCopies:
         """Return the copies of a shard's log, for the audit."""

@@ -117,7 +117,8 @@ def line(name: str) -> str:
         if last not in _members(within):
             raise AttributeError(f"{name} is gone")
         it = inspect.getattr_static(within, last, None)
-        protocol = getattr(within, "_is_protocol", False)
+        has_default = isinstance(it, bool | int | str)
+        protocol = getattr(within, "_is_protocol", False) and not has_default
         call = ""
         if inspect.isfunction(it) or isinstance(it, classmethod | staticmethod):
             call = _signature(getattr(within, last), method=inspect.isfunction(it))

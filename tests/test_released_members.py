@@ -1,0 +1,47 @@
+"""Members of documented classes that earlier releases had keep their behaviour."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+import harness
+from targets.engine.protocol import Context
+from targets.engine.python import PythonEngine
+from targets.memorydb_py.target import MemoryDB
+
+STARTED: list[str] = []
+
+
+class Observed(MemoryDB):
+    def spec(self, process):
+        assert self.starter is self.env
+        STARTED.append(process)
+        return super().spec(process)
+
+
+def test_a_model_recurs_unless_it_says_otherwise() -> None:
+    class Own(harness.Model):
+        pass
+
+    assert Own().recurs is True
+
+
+def test_an_engine_returns_plain_strings() -> None:
+    engine = PythonEngine()
+    for command in (b"SET a 1", b"SET expiring 1 EX 10", b"SADD set 1"):
+        engine.execute(tuple(command.split()), Context(0, random.Random(0)))
+    assert (engine.plain(b"a"), engine.plain(b"absent")) == (b"1", None)
+    for key in (b"expiring", b"set"):
+        with pytest.raises(KeyError):
+            engine.plain(key)
+
+
+def test_every_start_of_the_reference_asks_its_spec(tmp_path) -> None:
+    STARTED.clear()
+    spec = harness.Spec(target=f"{__name__}:Observed", environment="simulated", nemesis="kill",
+                        time_limit_s=6, interval_s=1, rate=20, seed=1)  # fmt: skip
+    harness.run(spec, harness.Run(tmp_path / "run"))
+    assert {"n1", "az1", "snapshotter", "objects"} <= set(STARTED)
+    assert len(STARTED) > len(set(STARTED)), "a killed process is started again"
