@@ -23,7 +23,7 @@ from typing import Any
 
 from harness.host import Host, RealHost, run_real
 from targets.bugs import Logged, plant
-from targets.memorydb_py.arguments import parsed
+from targets.memorydb_py.arguments import is_loopback, parsed
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.node.context import NodeContext, Usage
 from targets.memorydb_py.processes import Parts
@@ -124,6 +124,8 @@ async def node(
     context = NodeContext(
         nodes=given.nodes, shard=shard, slots=given.slots, usage=usage,
         users=given.users, has_sockets=given.tls is None,
+        read_users=None if given.acl_file is None else given.acl_file.read_bytes,
+        is_exposed=not is_loopback(given.listen[0]),
         objects=None if objects is None else ObjectsOf(objects, shard),
     )  # fmt: skip
     node = parts.node(host, list(given.azs), given.settings, context)

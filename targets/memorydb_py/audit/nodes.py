@@ -14,6 +14,7 @@ from harness.errors import EnvironmentFailed
 from targets.control import ControlPath
 from targets.engine.resp import Command
 from targets.memorydb_py.audit.differences import Held
+from targets.memorydb_py.node.restricted import DIGEST
 from targets.memorydb_py.topology import Shards
 
 READ_TIMEOUT_S = 20.0  # of one batch
@@ -36,7 +37,16 @@ class NodeData:
         `EnvironmentFailed`."""
         roles = self._shards.by_name.get(shard)
         nodes = () if roles is None else roles.nodes
-        return {n: str(await self._control.ask(n, "DEBUG", "DIGEST")) for n in nodes}
+        return {n: await self._digest(n) for n in nodes}
+
+    async def _digest(self, node: str) -> str:
+        try:
+            return str(await self._control.ask(node, "DEBUG", "DIGEST"))
+        except EnvironmentFailed as e:
+            # The options of nodes that were already running are not known, so the reply decides.
+            if not str(e.__cause__).startswith("unknown command"):
+                raise
+        return str(await self._control.ask(node, DIGEST))
 
     async def keys(self, node: str, among: Collection[bytes] | None = None) -> Held:
         """Return those of some keys, by default of all, that a node has. Raises

@@ -30,7 +30,8 @@ class NodeContext:
     usage of the process, by default zeros. `checks_replies`: whether each reply is checked to wait
     for what it shows, which takes time, see `shown`. `users`: the text of a file of them, see
     `access`. `has_sockets`: its clients come by plain sockets of the system, which a native front
-    can take over."""
+    can take over. `read_users`: returns that text again for ACL LOAD, or raises OSError.
+    `is_exposed`: other machines reach the node, so its default user must need a password."""
 
     nodes: Mapping[str, Address]
     shard: str = FIRST
@@ -40,3 +41,5 @@ class NodeContext:
     checks_replies: bool = False
     users: bytes = b""
     has_sockets: bool = False
+    read_users: Callable[[], bytes] | None = None
+    is_exposed: bool = False

@@ -38,6 +38,7 @@ from targets.memorydb_py.node.moving.news import News
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.notifications import messages_of
 from targets.memorydb_py.node.pauses import Pauses
+from targets.memorydb_py.node.restricted import without_restricted
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
@@ -90,11 +91,11 @@ class Node:
         self.since = 0.0  # the start, by the loop's clock
         if isinstance(engine, Adjustable):
             engine.answer_as(settings.version)
-        self.own = commands
+        self.own = without_restricted(commands) if settings.restricted_commands else commands
         self.encodings = DEFAULT
         self.unheeded: dict[str, str] = {}  # parameters without effect, as CONFIG SET got them
         self.first_memory = context.usage().memory
-        self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, commands])
+        self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, self.own])
         plain = {name: spec for name, spec in engine.commands.items() if not spec.compound}
         self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
         self._lane = lane = Lane(self._engine_failed)
@@ -109,7 +110,8 @@ class Node:
         self.cluster = Cluster(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
-        users = Users(self.table, settings.requirepass, context.users)
+        # Rules may name restricted commands, so that one ACL file serves both kinds of node.
+        users = Users({**commands, **self.table}, settings.requirepass, context.users)
         self.guard = Guard(users, self.time_ms, lambda s: s.described(host.spent_ns()).encode())
         self.activity = Activity(host, self.statistics)
         self.caches = Caches(self, self._authority)

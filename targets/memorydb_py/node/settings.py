@@ -40,6 +40,7 @@ class Settings:
     )
     answers_as: str = option("redis-7.0", f"whose replies it gives: {' or '.join(VERSIONS)}")
     native_front: int = option(1, "0: a real process reads and answers its clients in Python alone")
+    restricted_commands: int = option(0, "1: refuse the commands that Amazon MemoryDB restricts")
     maxmemory: int = option(0, "bytes of the process above which writes get OOM, 0: any number")
     timeout: int = option(0, "seconds after which an idle client is disconnected, 0: never")
     busy_reply_threshold: int = option(5000, "after how many ms of a script clients get BUSY")
@@ -116,6 +117,7 @@ _BOUNDS = {
     "busy-reply-threshold": (0, 2**40), "slowlog-log-slower-than": (-1, 2**40),
     "slowlog-max-len": (0, 2**40), "latency-monitor-threshold": (0, 2**40),
     "tracking-table-max-keys": (0, 2**40), "native-front": (0, 1), "timeout": (0, 2**31),
+    "restricted-commands": (0, 1),
 }  # fmt: skip
 
 

@@ -114,6 +114,7 @@ class Shards(Logs):
             self.world.add_machine(f"m{i + 1}")
         self.options = options
         self.objects = objects
+        self.context: dict[str, Any] = {}  # further fields of each node's `NodeContext`
         self.nodes: dict[str, Node] = {}
         self.processes: dict[str, Process] = {}
 
@@ -131,7 +132,9 @@ class Shards(Logs):
         near = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
-            context = NodeContext(nodes=nodes, objects=self.objects, checks_replies=True)
+            context = NodeContext(
+                nodes=nodes, objects=self.objects, checks_replies=True, **self.context
+            )
             settings = Settings.parse(self.options | options)
             node = self.nodes[name] = Parts().node(host, near, settings, context)
             await node.run()

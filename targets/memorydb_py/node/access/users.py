@@ -130,27 +130,45 @@ def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
 class Users(dict[bytes, User]):
     """By name. `default`: whom a connection is before it says otherwise."""
 
-    def __init__(self, table: Table, password: str = "", file: bytes = b"") -> None:
-        """`password`: of the default user. `file`: lines as ACL LIST has them. Raises ValueError
-        that names the wrong line."""
+    def __init__(
+        self, table: Table, password: str = "", file: bytes = b"", *, unique: bool = False
+    ) -> None:
+        """`password`: of the default user. `file`: lines as ACL LIST has them. `unique`: a second
+        line for a user is an error, instead of replacing the first. Raises ValueError that names
+        the wrong line."""
         super().__init__()
         self._table = table
         self.default = self.change(DEFAULT, (b"on", b"nopass", b"~*", b"&*", b"+@all"))
+        self._in_file: set[bytes] = set()
         for number, words in enumerate(
             map(bytes.split, file.removeprefix(BOM_UTF8).splitlines()), 1
         ):
             try:
-                self._read(words)
+                self._read(words, unique=unique)
             except ValueError as e:
                 raise ValueError(f"line {number}: {e}") from None
         if password:
             self.require(password)
 
-    def _read(self, words: Sequence[bytes]) -> None:
+    def _read(self, words: Sequence[bytes], *, unique: bool) -> None:
         if words and not words[0].startswith(b"#"):
             if words[0] != b"user" or len(words) < 2:
                 raise ValueError("give `user NAME RULE ...`, as ACL LIST does")
+            if unique and words[1] in self._in_file:
+                raise ValueError(f"Duplicate user '{printable(words[1])}'")
+            self._in_file.add(words[1])
             self.change(words[1], (b"reset", *words[2:]))
+
+    def load(self, file: bytes, password: str, *, may_be_open: bool) -> None:
+        """Replace all users by those of a file, or raise ValueError and change nothing. A user that
+        remains is changed in place, so its connections follow the new rules."""
+        loaded = Users(self._table, password, file, unique=True)
+        if loaded.are_open and not may_be_open:
+            raise ValueError("other machines reach this node: the default user needs a password")
+        for name in [name for name in self if name not in loaded]:
+            del self[name]
+        for name, user in loaded.items():
+            vars(self.setdefault(name, user)).update(vars(user))
 
     def change(self, name: bytes, rules: Iterable[bytes]) -> User:
         """Make or change a user, or raise ValueError and change nothing."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from targets.engine.parsing import integer, printable
@@ -9,7 +10,7 @@ from targets.engine.permissions import CATEGORIES, categories_of
 from targets.engine.resp import OK, Command, Double, Error, Map, Members
 from targets.engine.table import find, wrong_number, wrong_words
 from targets.memorydb_py.node.access.selector import Selector
-from targets.memorydb_py.node.access.users import DEFAULT, User
+from targets.memorydb_py.node.access.users import DEFAULT
 from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
@@ -66,15 +67,54 @@ def _setuser(node: Node, session: Connection, command: Command) -> None:
         session.reply(Error(f"ERR {e}"))
         return
     session.reply(OK)
-    its = [each for each in node.sessions.values() if each.user is user]
-    for each in its:
+    _enforce(node, session, [each for each in node.sessions.values() if each.user is user])
+
+
+@COMMANDS.command("ACL|LOAD", 2, _ADMIN)
+def _load(node: Node, session: Connection, command: Command) -> None:
+    """Replace the users of this node by those of its ACL file, or change nothing."""
+    try:
+        _read_users(node)
+    except Error as e:
+        session.reply(e)
+        return
+    session.reply(OK)
+    sessions = list(node.sessions.values())
+    if node.settings.version.kind != "valkey":  # Redis 7.0 also disconnects the users that remain
+        default = node.guard.users.default
+        disconnect(session, [each for each in sessions if each.user is not default])
+        sessions = [each for each in sessions if each.user is default]
+    _enforce(node, session, sessions)
+
+
+def _read_users(node: Node) -> None:
+    context = node.context
+    if context.read_users is None:
+        raise Error("ERR This node is not configured to use an ACL file: start it with --acl-file")
+    try:
+        text = context.read_users()
+        node.guard.users.load(text, node.settings.requirepass, may_be_open=not context.is_exposed)
+    except OSError as e:
+        raise Error(f"ERR Error loading ACLs, opening the ACL file: {e.strerror}") from e
+    except ValueError as e:
+        raise Error(
+            f"ERR ACL file: {e}. WARNING: ACL errors detected, no change to the previously active "
+            "ACL rules was performed"
+        ) from e
+
+
+def _enforce(node: Node, caller: Connection, sessions: Sequence[Connection]) -> None:
+    """Apply changed users to their connections: leave the native fast path, and close those of a
+    removed user or with a subscription that is no longer allowed."""
+    users = node.guard.users
+    for each in sessions:
         each.check_rest()
-    disconnect(session, [each for each in its if not _may_listen(each, user)])
+    disconnect(caller, [s for s in sessions if s.user.name not in users or not _may_listen(s)])
 
 
-def _may_listen(session: Connection, user: User) -> bool:
+def _may_listen(session: Connection) -> bool:
     return all(
-        any(each.allows_channel(name, is_pattern=kind == b"p") for each in user.selectors)
+        any(each.allows_channel(name, is_pattern=kind == b"p") for each in session.user.selectors)
         for kind, name in session.subscriptions
     )
 
