@@ -26,10 +26,12 @@ install(TARGETS _core LIBRARY DESTINATION harness/native)
 if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   enable_language(C)
   add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
-    harness/native/preload/files.c harness/native/preload/names.c harness/native/preload/journal.c)
+    harness/native/preload/files.c harness/native/preload/names.c harness/native/preload/journal.c
+    harness/native/preload/descriptors.c harness/native/preload/streams.c
+    harness/native/preload/direct.c)
   target_compile_options(harness-preload PRIVATE -std=gnu11 -fvisibility=hidden -fno-stack-protector
     -U_FORTIFY_SOURCE -fno-builtin)
-  target_link_options(harness-preload PRIVATE -nostdlib)
+  target_link_options(harness-preload PRIVATE -nostdlib -Wl,-Bsymbolic-functions)
   if(CMAKE_SYSTEM_PROCESSOR STREQUAL "aarch64")
     target_compile_options(harness-preload PRIVATE -mno-outline-atomics)
   endif()

@@ -565,10 +565,12 @@ class CanSkewClocks(Environment, Protocol):
 
 
 class LostPower(NamedTuple):
-    """What disks have lost: bytes of files, and changes of names."""
+    """What disks have lost: bytes of files, and changes of names. `bypassed`: why unsynced writes
+    of some processes were not undone, as it is not known what those processes have synced."""
 
     bytes: int
     names: int
+    bypassed: tuple[str, ...] = ()
 
 
 @runtime_checkable

@@ -493,6 +493,8 @@ _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
     "delayed_bytes": lambda count: f"it delayed {size(count) if count else 'nothing'}",
     "lost_segments": lambda count: f"{counted(count, 'segment')} lost",
     "ahead_ms": _ahead,
+    "monotonic_clock": lambda clock: f"only its wall clock was affected, as it reads {clock}",
+    "bypassed": lambda reasons: f"unsynced writes were kept ({'; '.join(reasons)})",
     "struck": lambda it: "" if it else "it struck nobody",
     "exit_code": _ended,
     "outlived": lambda why: f"but {why}",

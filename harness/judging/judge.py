@@ -27,6 +27,7 @@ from harness.checkers.claims.rivals import OnePrimary
 from harness.checkers.claims.routes import TrueRoutes
 from harness.checkers.claims.slots import OneOwner
 from harness.checkers.claims.wait import KeptByReplicas
+from harness.checkers.reach import bypassed_disks, unaffected_clocks
 from harness.checkers.scope import hardly_tested, scope_of, untested
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
@@ -77,7 +78,7 @@ def judge(
     if spec.beyond_tolerance and valid is False:
         why = f"beyond tolerance: {why}"
     hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
-    told = [*hardly_tested(found, record)]
+    told = [*hardly_tested(found, record), *unaffected_clocks(recorded)]
     away = hardly_served(checked["availability"], faults=bool(record.faults))
     told += [] if away is None else [away]
     told += workload.notes() if isinstance(workload, Noting) else []
@@ -137,7 +138,7 @@ def _checkers(
             least_ok=spec.require_ok,
             least_faults=spec.require_faults,
             tested=found,
-            untested=untested(found, record),
+            untested=[*untested(found, record), *bypassed_disks(recorded)],
         ),
         "availability": Availability(
             spec.max_unavailable_s,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Any
 
 from msgspec import Meta
 
 from harness.environments.protocol import CanSkewClocks, Environment
+from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import (
@@ -19,9 +21,10 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
+from harness.targets import TakesCommands, Target
 
 DRIFT_PPM = 50_000  # at strength 100 %: a clock gains or loses up to three seconds a minute
+INFO_TIMEOUT_S = 0.5
 NOTICEABLE_NS = 1_000_000
 CLOCKS = (CanSkewClocks, "can't skew the clocks of machines")
 
@@ -49,9 +52,10 @@ class ClockDrift:
 
     async def inject(self, system: System[CanSkewClocks, Target], arguments: Arguments) -> Drifting:
         node = victims.resolve(arguments["victim"], system)
+        clock = await monotonic_clock(system, node)
         _, before = await system.env.clock_error(node)
         borrow_rate(system, node)
-        drifting = Drifting(system, node, arguments["ppm"], before)
+        drifting = Drifting(system, node, arguments["ppm"], before, clock)
         async with rolled_back_on_failure(drifting):
             await system.env.drift_clock(node, arguments["ppm"])
         return drifting
@@ -59,8 +63,15 @@ class ClockDrift:
 
 class Drifting:
     def __init__(
-        self, system: System[CanSkewClocks, Target], node: str, ppm: int, before: int
+        self,
+        system: System[CanSkewClocks, Target],
+        node: str,
+        ppm: int,
+        before: int,
+        clock: str | None = None,
     ) -> None:
+        """`clock`: the result of `monotonic_clock` when the fault began."""
+        self._clock = clock
         self.did = {"node": node, "ppm": ppm}
         self._system = system
         self._env = system.env
@@ -74,7 +85,35 @@ class Drifting:
         gained = after - self._before
         await self._env.jump_clock(self._node, -gained)
         self._system.borrowed.discard(rate_of(self._system, self._node))
-        return effect_of(self._node, gained)
+        return await with_clock(
+            effect_of(self._node, gained), self._system, self._node, self._clock
+        )
+
+
+async def monotonic_clock(system: System[Any, Any], node: str) -> str | None:
+    """Return the field `monotonic_clock` of a real server's INFO: "" if there is none, and None if
+    the server does not reply."""
+    if system.env.simulated or not isinstance(system.target, TakesCommands):
+        return ""
+    if node in system.down | system.paused:
+        return None
+    try:
+        info = await system.target.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
+    except EnvironmentFailed:
+        return None
+    found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
+    return found[1].strip() if found else ""
+
+
+async def with_clock(
+    effect: Effect, system: System[Any, Any], node: str, clock: str | None
+) -> Effect:
+    """Add the server's monotonic clock to an effect if the fault could not change it: the library
+    replaces `clock_gettime`, but not the instruction that reads the CPU's counter."""
+    clock = await monotonic_clock(system, node) if clock is None else clock
+    if not clock or clock.startswith("POSIX"):
+        return effect
+    return Effect(effect.effective, {**effect.measured, "monotonic_clock": clock})
 
 
 def rate_of(system: System[Any, Any], node: str) -> str:

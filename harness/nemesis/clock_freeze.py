@@ -10,7 +10,14 @@ from msgspec import Meta
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
-from harness.nemesis.clock_drift import CLOCKS, NOTICEABLE_NS, borrow_rate, rate_of
+from harness.nemesis.clock_drift import (
+    CLOCKS,
+    NOTICEABLE_NS,
+    borrow_rate,
+    monotonic_clock,
+    rate_of,
+    with_clock,
+)
 from harness.nemesis.pause import PAUSES
 from harness.nemesis.protocol import (
     Arguments,
@@ -66,11 +73,13 @@ class ClockFreeze:
 
     async def inject(self, system: System[CanSkewClocks, Target], arguments: Arguments) -> Frozen:
         node = victims.resolve(arguments["victim"], system)
+        clock = await monotonic_clock(system, node)
         there = system.on(system.env.processes[node])
         if not system.tolerated(there):
             raise Skipped(f"the host of {node} may not be lost now")
         borrow_rate(system, node)
-        frozen = Frozen(system, node, [p for p in there if p not in system.down | system.paused])
+        running = [p for p in there if p not in system.down | system.paused]
+        frozen = Frozen(system, node, running, clock)
         async with rolled_back_on_failure(frozen):
             await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
         return frozen
@@ -78,8 +87,14 @@ class ClockFreeze:
 
 class Frozen:
     def __init__(
-        self, system: System[CanSkewClocks, Target], node: str, processes: list[str]
+        self,
+        system: System[CanSkewClocks, Target],
+        node: str,
+        processes: list[str],
+        clock: str | None = None,
     ) -> None:
+        """`clock`: the result of `monotonic_clock` when the fault began."""
+        self._clock = clock
         self.did: dict[str, Any] = {"node": node}
         self._system = system
         self._env = system.env
@@ -119,4 +134,5 @@ class Frozen:
         await self._correct()
         self._system.borrowed.discard(rate_of(self._system, self._node))
         measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
-        return Effect(self._lost_ns >= NOTICEABLE_NS, measured)
+        effect = Effect(self._lost_ns >= NOTICEABLE_NS, measured)
+        return await with_clock(effect, self._system, self._node, self._clock)

@@ -119,5 +119,8 @@ class Off:
         if failed is not None:
             raise failed
         lost = self.lost
-        counted = {} if lost is None else {"lost_bytes": lost.bytes, "lost_names": lost.names}
+        counted: dict[str, object] = {}
+        if lost is not None:
+            counted = {"lost_bytes": lost.bytes, "lost_names": lost.names}
+            counted |= {"bypassed": list(lost.bypassed)} if lost.bypassed else {}
         return Effect(effective, {"nodes": nodes, **counted})

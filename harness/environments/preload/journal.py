@@ -1,12 +1,16 @@
 """Reads the journal of the preloaded library: what is on a disk, and what is only in its cache.
 
 A line is a letter, a number that was taken before the call began, and what follows here. Names are
-in hexadecimal, relative to the data directory.
+in hexadecimal, relative to the data directory; a file that is made with O_TMPFILE has none.
 
     S inode size      a file was synced          F inode size      its sync failed
     D inode size      a folder was synced        B                 all names and files were
     C inode name      a file was made            U inode name      a name was removed
-    K inode           it syncs each write
+    K inode           it syncs each write        L inode name      a hard link was made
+    V old new         a folder was renamed       Z kind            a call bypassed the library
+    N inode size mtime name          the file existed when the journal began
+    O inode size mtime name          from here on, the library accounts for its changes
+    X inode inode name name          two files exchanged their names
     R inode size old new             it was renamed; the size is 0 unless it replaced another
     W inode size offset length at    bytes were overwritten; the file `before` has them, from `at`
     T inode size offset length at    bytes were cut off
@@ -29,7 +33,11 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from harness.environments.preload.audit import Audit
+
 PAGE: Final = 4096
+# For the lines that have names: how many numbers come before them.
+_NUMBERS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 3}
 
 
 class Overwrite(NamedTuple):
@@ -45,13 +53,15 @@ class Overwrite(NamedTuple):
 
 class Renaming(NamedTuple):
     """A change of names. `old`: None if the file was made; `new`: None if it was removed. `writes`:
-    how many bytes of the file are on the disk before the change is."""
+    how many bytes of the file are on the disk before the change is. `exchanged`: the inode that
+    went from `new` to `old` at the same time."""
 
     number: int
     inode: int
     old: str | None
     new: str | None
     writes: int = 0
+    exchanged: int | None = None
 
 
 @dataclass
@@ -74,11 +84,12 @@ class File:
 @dataclass
 class Cache:
     """`files`: by inode. `names`: changes that are not on the disk, in order. `is_known`: whether
-    the journal has listed the files of the start."""
+    the journal has listed the files of the start. `audit`: what the directory should contain."""
 
     files: dict[int, File] = field(default_factory=lambda: defaultdict(File))
     names: list[Renaming] = field(default_factory=list)
     is_known: bool = False
+    audit: Audit = field(default_factory=Audit)
 
     def settle(self, count: int) -> None:
         """Take the first changes of names to be on the disk."""
@@ -95,24 +106,32 @@ def read(journal: str, *, renames_write: bool = True) -> Cache:
     cache = Cache()
     lines = [line.split() for line in journal.splitlines()]
     for kind, number, *rest in sorted(lines, key=lambda words: int(words[1])):
-        if kind in "BD":
+        first_name = _NUMBERS.get(kind, len(rest))
+        values = [int(word) for word in rest[:first_name]]
+        names = [os.fsdecode(bytes.fromhex(word)) for word in rest[first_name:]]
+        cache.audit.note(kind, values, names)
+        if kind in "BDV":  # a renamed folder stays so, and with it all earlier changes of names
             cache.is_known |= kind == "B"
             cache.settle(len(cache.names))
-        elif kind in "CRU":
-            writes = int(rest.pop(1)) * renames_write if kind == "R" else 0
-            _note_name(cache, kind, int(number), rest, writes)
-        else:
-            _note_content(cache, kind, int(number), *map(int, rest))
+        elif kind in "CLRUX":
+            _note_name(cache, kind, int(number), values, names, renames_write)
+        elif kind in "FKSTW":
+            _note_content(cache, kind, int(number), *values)
     return cache
 
 
-def _note_name(cache: Cache, kind: str, number: int, words: list[str], writes: int) -> None:
-    inode = int(words[0])
-    names: list[str | None] = [os.fsdecode(bytes.fromhex(word)) for word in words[1:]]
-    old, new = {"C": [None, *names], "R": names, "U": [*names, None]}[kind]
+def _note_name(
+    cache: Cache, kind: str, number: int, values: list[int], names: list[str], renames_write: bool
+) -> None:
+    inode = values[0]
     if kind == "C":
         cache.files[inode] = File(as_of=number)  # another one may have had the inode
-    cache.names.append(Renaming(number, inode, old, new, writes))
+    if not names:
+        return
+    old, new = None if kind in "CL" else names[0], None if kind == "U" else names[-1]
+    writes = values[1] if kind == "R" and renames_write else 0
+    exchanged = values[1] if kind == "X" else None
+    cache.names.append(Renaming(number, inode, old, new, writes, exchanged))
     if new is not None and inode in cache.files and cache.files[inode].is_safe:
         _settle_name(cache, inode)
 
@@ -141,5 +160,7 @@ def _note_content(cache: Cache, kind: str, number: int, inode: int, *values: int
 
 
 def _settle_name(cache: Cache, inode: int) -> None:
-    named = [i for i, each in enumerate(cache.names) if each.inode == inode and each.new]
+    named = [
+        i for i, its in enumerate(cache.names) if inode in (its.inode, its.exchanged) and its.new
+    ]
     cache.settle(named[-1] + 1 if named else 0)

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from harness.environments.preload import orders, power
+from harness.environments.preload.audit import UNWATCHED
 from harness.environments.preload.orders import NAME, OWN, Machine
 from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
@@ -33,6 +34,7 @@ class Preloading:
     given: EnvironmentOptions
     _preloads = False
     _cuts = 0
+    _written: frozenset[str] = frozenset()  # names of the files of `ProcessSpec`s
 
     def data_dir(self, process: str) -> str:
         raise NotImplementedError
@@ -93,6 +95,7 @@ class Preloading:
         """Return how to start a process with the library. `others`: that it would load anyway."""
         if not self._preloads:
             return spec
+        self._written |= set(spec.files)
         machine = self.machine(spec.name)
         path = machine.library
         if {" ", ":"} & set(path):  # the loader would take it for two
@@ -125,17 +128,25 @@ class Preloading:
         await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
         self._cuts += 1
         losses = await asyncio.gather(*(self._lose(*each) for each in machines.items()))
-        return LostPower(sum(each.bytes for each in losses), sum(each.names for each in losses))
+        by_process = zip(machines, losses, strict=True)
+        return LostPower(
+            sum(each.bytes for each in losses),
+            sum(each.names for each in losses),
+            tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
+        )
 
     async def _lose(self, process: str, machine: Machine) -> power.Loss:
-        if (await machine.order()).unrecorded:
+        counters = await machine.order()
+        if counters.unrecorded:
             raise EnvironmentFailed(
                 f"it is not known what {process} has synced: {machine.data}/{OWN} can't be written"
             )
         listed = await machine.shell.run(power.looking(machine.data))
         cache, files = power.seen(listed, renames_write=self.given.own.get(SYSTEM) != "xfs")
+        if counters.unwatched and not counters.syncs and cache.audit.has_writes:
+            cache.audit.found.append(UNWATCHED)
         rng = stream(self.given.seed, f"disk/{process}/{self._cuts}")
-        loss = power.loss(machine.data, cache, files, rng)
+        loss = power.loss(machine.data, cache, files, rng, self._written)
         await machine.shell.run(loss.script)
         return loss
 

@@ -29,7 +29,8 @@ def library() -> Path:
 
 class Counters(NamedTuple):
     """What the library has counted for a data directory. `unrecorded`: lines that its journal
-    lacks. `wall_ns`, `monotonic_ns`: by how much the clocks are ahead."""
+    lacks. `unwatched`: 1 if the kernel refused to report the server's direct system calls.
+    `wall_ns`, `monotonic_ns`: by how much the clocks are ahead."""
 
     syncs: int
     failed_syncs: int
@@ -37,6 +38,7 @@ class Counters(NamedTuple):
     failed_reads: int
     listens: int
     unrecorded: int
+    unwatched: int
     wall_ns: int
     monotonic_ns: int
 

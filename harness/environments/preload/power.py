@@ -2,17 +2,22 @@
 
 Of the changes of names that were not synced the first ones stay, and so do the first overwrites of
 each file; what was appended ends at a sector. How many stay is drawn.
+
+If anything bypassed the library, the journal may lack a sync, and undoing a write could destroy
+durable data. Nothing is undone then, and the loss gives the reasons.
 """
 
 from __future__ import annotations
 
 import os
 import random
+import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from harness.environments.preload import journal
+from harness.environments.preload.audit import Listed
 from harness.environments.preload.journal import Cache, File, Renaming
 from harness.environments.preload.orders import OWN
 
@@ -25,23 +30,20 @@ _SHORTER: Final = (
     ' { print } END { if (held != "") print held }'
 )
 _LIST: Final = (
-    r'stat -c %i,%s "$@" | tr "\n" " "; '
+    r'stat -c %i,%s,%Y,%y "$@" | tr " \n" "_ "; '
     r'printf "%s\0" "$@" | od -An -v -tx1 | tr -d " \n"; echo'
 )
 _DD: Final = "dd bs=65536 conv=notrunc iflag=skip_bytes,count_bytes oflag=seek_bytes"
 
 
-class Listed(NamedTuple):
-    inode: int
-    size: int
-
-
 class Loss(NamedTuple):
-    """`script`: makes it happen. `bytes`: appended or overwritten; `names`: changes of them."""
+    """`script`: makes it happen. `bytes`: appended or overwritten; `names`: changes of them.
+    `bypassed`: the reasons why nothing is undone, if the journal is incomplete."""
 
     script: str
     bytes: int
     names: int
+    bypassed: tuple[str, ...] = ()
 
 
 def looking(data: str) -> str:
@@ -59,31 +61,46 @@ def seen(output: str, *, renames_write: bool = True) -> tuple[Cache, dict[str, L
     lines, _, listing = output.partition("FILES\n")
     files = {}
     for *numbers, names in map(str.split, listing.splitlines()):
-        for pair, name in zip(numbers, bytes.fromhex(names).split(b"\0")[:-1], strict=True):
-            files[os.fsdecode(name).removeprefix("./")] = Listed(*map(int, pair.split(",")))
+        for state, name in zip(numbers, bytes.fromhex(names).split(b"\0")[:-1], strict=True):
+            files[os.fsdecode(name).removeprefix("./")] = _listed(state)
     return journal.read(lines, renames_write=renames_write), files
 
 
-def loss(data: str, cache: Cache, listed: Mapping[str, Listed], rng: random.Random) -> Loss:
-    """Draw a loss. After it the library begins a new journal."""
+def _listed(state: str) -> Listed:
+    """Parse the output of stat. Only its date has the nanoseconds in both GNU and BusyBox."""
+    inode, size, seconds, date = state.split(",", 3)
+    fraction = re.search(r"\.(\d{9})", date)
+    return Listed(int(inode), int(size), int(seconds) * 10**9 + int(fraction[1] if fraction else 0))
+
+
+def loss(
+    data: str,
+    cache: Cache,
+    listed: Mapping[str, Listed],
+    rng: random.Random,
+    written_by_harness: Collection[str] = (),
+) -> Loss:
+    """Draw a loss. After it the library begins a new journal. `written_by_harness`: the names of
+    files that the harness itself writes, without the library."""
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
     lost_bytes = lost_names = 0
-    if cache.is_known:
+    durable = {inode: file.clean for inode, file in cache.files.items()}
+    bypassed = cache.audit.reasons(listed, durable, written_by_harness) if cache.is_known else ()
+    if cache.is_known and not bypassed:
         cache.settle(_kept(len(cache.names), rng))
         for change in reversed(cache.names):
             undone = _without(change, files)
             lines += undone
             lost_names += bool(undone)
         done = set()
-        for name, (inode, size) in sorted(files.items()):
-            # Of a file that the journal does not name, nobody knows how it was written.
+        for name, (inode, size, _) in sorted(files.items()):
             if not name.startswith(f"{OWN}/") and inode in cache.files and inode not in done:
                 done.add(inode)
                 undone, count = _unsynced(_word(name), cache.files[inode], size, rng)
                 lines += undone
                 lost_bytes += count
     lines.append(f"rm -rf {OWN}/journal {OWN}/before {OWN}/kept")
-    return Loss("\n".join(lines) + "\n", lost_bytes, lost_names)
+    return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed)
 
 
 def _kept(count: int, rng: random.Random) -> int:
@@ -100,7 +117,9 @@ def _word(name: str) -> str:
 
 def _without(change: Renaming, files: dict[str, Listed]) -> list[str]:
     """Take a change of names back, if it was made; return the commands."""
-    number, inode, old, new, _ = change
+    number, inode, old, new, _, exchanged = change
+    if exchanged is not None and old is not None and new is not None:
+        return _without_exchange(old, new, (exchanged, inode), files)
     lines, freed = [], old
     if new is not None:
         if new not in files or files[new].inode != inode or old in files:
@@ -114,6 +133,16 @@ def _without(change: Renaming, files: dict[str, Listed]) -> list[str]:
         files[freed] = files.pop(kept)
         lines.append(_moving(kept, freed))
     return lines
+
+
+def _without_exchange(
+    one: str, other: str, inodes: tuple[int, int], files: dict[str, Listed]
+) -> list[str]:
+    if tuple(files[name].inode for name in (one, other) if name in files) != inodes:
+        return []
+    files[one], files[other] = files[other], files[one]
+    spare = f"{OWN}/exchanged"
+    return [_moving(one, spare), _moving(other, one), _moving(spare, other)]
 
 
 def _moving(old: str, new: str) -> str:

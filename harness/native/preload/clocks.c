@@ -23,7 +23,7 @@ void start_clocks(void) {
 }
 
 static int true_clock(clockid_t id, Time* now) {
-  return read_clock ? read_clock(id, now) : syscall(SYS_clock_gettime, id, now);
+  return read_clock ? read_clock(id, now) : kernel(SYS_clock_gettime, id, now);
 }
 
 static int64_t ns_of(const Time* time) { return time->tv_sec * (int64_t)NANOS + time->tv_nsec; }
@@ -44,7 +44,7 @@ int64_t skew_ns(int64_t at) {
   return clocks->skew_ns + passed / MILLION * ppm + passed % MILLION * ppm / MILLION;
 }
 
-void sleep_ns(int64_t ns) { syscall(SYS_nanosleep, &(Time){ns / NANOS, ns % NANOS}, NULL); }
+void sleep_ns(int64_t ns) { kernel(SYS_nanosleep, (&(Time){ns / NANOS, ns % NANOS}), NULL); }
 
 static bool is_wall(clockid_t id) {
   return id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE || id == CLOCK_TAI;
@@ -94,7 +94,7 @@ REPLACES(int, gettimeofday, struct timeval* now, struct timezone* zone) {
   Time exact;
   our_clock_gettime(CLOCK_REALTIME, &exact);
   if (now) *now = (struct timeval){exact.tv_sec, exact.tv_nsec / 1000};
-  return zone ? syscall(SYS_gettimeofday, NULL, zone) : 0;
+  return zone ? kernel(SYS_gettimeofday, NULL, zone) : 0;
 }
 
 REPLACES(time_t, time, time_t* also) {

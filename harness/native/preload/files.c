@@ -2,47 +2,49 @@
 // fail.
 #include "machine.h"
 
-#include <stdio.h>
-#include <sys/uio.h>
+#include <sys/mman.h>
 
 enum { TURN_NS = 2 * MILLION };  // after which a slow sync looks whether it still has to be
 
 static ssize_t (*real_write)(int, const void*, size_t);
 static ssize_t (*real_writev)(int, const struct iovec*, int);
 static ssize_t (*real_read)(int, void*, size_t);
+static void* (*real_mmap)(void*, size_t, int, int, int, off_t);
 
 void start_files(void) {
   real_write = replaced("write");
   real_writev = replaced("writev");
   real_read = replaced("read");
+  real_mmap = replaced("mmap");
 }
 
 bool is_data(int fd, struct stat* file) {
   char path[PATH_BYTES];
   int before = errno;
-  bool found = syscall(SYS_fstat, fd, file) == 0 && S_ISREG(file->st_mode) && data_name(fd, path);
+  bool found =
+      disk && kernel(SYS_fstat, fd, file) == 0 && S_ISREG(file->st_mode) && data_name(fd, path);
   errno = before;
   return found;
 }
 
-static bool fails(Shared* count, int error) {
+bool fails(Shared* count, int error) {
   ++*count;
   errno = error;
   return true;
 }
 
-static size_t bytes_of(const struct iovec* parts, int count) {
+size_t bytes_of(const struct iovec* parts, int count) {
   size_t sum = 0;
   for (int i = 0; i < count; i++) sum += parts[i].iov_len;
   return sum;
 }
 
 // Return whether a write fails; else record what it overwrites. `offset`: -1 for the descriptor's.
-static bool write_fails(int fd, int64_t offset, size_t length) {
+bool write_fails(int fd, int64_t offset, size_t length) {
   struct stat file;
-  if (!disk || !(disk->full || may_overwrite(fd, offset)) || !length || !is_data(fd, &file))
+  if (!disk || !(may_overwrite(fd, offset) || disk->full) || !length || !is_data(fd, &file))
     return false;
-  if (syscall(SYS_fcntl, fd, F_GETFL) & O_APPEND) offset = file.st_size;
+  if (kernel(SYS_fcntl, fd, F_GETFL) & O_APPEND) offset = file.st_size;
   if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
   if (disk->full && offset + (int64_t)length > file.st_size)
     return fails(&disk->failed_writes, ENOSPC);
@@ -50,7 +52,7 @@ static bool write_fails(int fd, int64_t offset, size_t length) {
   return false;
 }
 
-static bool read_fails(int fd, int64_t offset, size_t length) {
+bool read_fails(int fd, int64_t offset, size_t length) {
   struct stat file;
   if (!disk || !disk->unreadable || !is_data(fd, &file)) return false;
   if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
@@ -61,73 +63,175 @@ static bool read_fails(int fd, int64_t offset, size_t length) {
 
 REPLACES(ssize_t, write, int fd, const void* bytes, size_t length) {
   if (write_fails(fd, -1, length)) return -1;
-  return real_write ? real_write(fd, bytes, length) : syscall(SYS_write, fd, bytes, length);
+  return real_write ? real_write(fd, bytes, length) : kernel(SYS_write, fd, bytes, length);
 }
+ALSO(__write, write);
 
 REPLACES(ssize_t, writev, int fd, const struct iovec* parts, int count) {
   if (write_fails(fd, -1, bytes_of(parts, count))) return -1;
-  return real_writev ? real_writev(fd, parts, count) : syscall(SYS_writev, fd, parts, count);
+  return real_writev ? real_writev(fd, parts, count) : kernel(SYS_writev, fd, parts, count);
 }
 
 REPLACES(ssize_t, pwrite, int fd, const void* bytes, size_t length, off_t offset) {
-  return write_fails(fd, offset, length) ? -1 : syscall(SYS_pwrite64, fd, bytes, length, offset);
+  return write_fails(fd, offset, length) ? -1 : kernel(SYS_pwrite64, fd, bytes, length, offset);
 }
 ALSO(pwrite64, pwrite);
+ALSO(__pwrite64, pwrite);
 
 REPLACES(ssize_t, pwritev, int fd, const struct iovec* parts, int count, off_t offset) {
   if (write_fails(fd, offset, bytes_of(parts, count))) return -1;
-  return syscall(SYS_pwritev, fd, parts, count, offset, 0L);
+  return kernel(SYS_pwritev, fd, parts, count, offset, 0L);
 }
 ALSO(pwritev64, pwritev);
 
 REPLACES(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t offset, int flags) {
-  enum { SYNCS = 2 | 4 };  // RWF_DSYNC, RWF_SYNC
+  enum { SYNCS = 2 | 4, APPENDS = 16 };  // RWF_DSYNC, RWF_SYNC; RWF_APPEND
   struct stat file;
-  if (write_fails(fd, offset, bytes_of(parts, count))) return -1;
-  if (disk && flags & SYNCS && is_data(fd, &file))
-    record('K', next_number(), (int64_t[]){file.st_ino}, 1, NULL, NULL);
-  return syscall(SYS_pwritev2, fd, parts, count, offset, 0L, flags);
+  bool is_special = flags & (SYNCS | APPENDS) && is_data(fd, &file);
+  if (write_fails(fd, is_special && flags & APPENDS ? file.st_size : offset,
+                  bytes_of(parts, count)))
+    return -1;
+  if (is_special && flags & SYNCS) record_synchronous(&file);
+  return kernel6(SYS_pwritev2, fd, (long)parts, count, offset, 0, (unsigned)flags | COOKIE_BITS);
 }
 ALSO(pwritev64v2, pwritev2);
 
+// The same for a copy between descriptors. Callers often ask for far more than the source has.
+static bool copy_fails(int from, const off_t* from_offset, int to, const off_t* to_offset,
+                       size_t length) {
+  struct stat source;
+  if (!disk) return false;
+  if (kernel(SYS_fstat, from, &source) == 0 && S_ISREG(source.st_mode)) {
+    int64_t left = source.st_size - (from_offset ? *from_offset : lseek(from, 0, SEEK_CUR));
+    if (left < 0 || (size_t)left < length) length = left < 0 ? 0 : left;
+  }
+  return write_fails(to, to_offset ? *to_offset : -1, length < INT32_MAX ? length : INT32_MAX);
+}
+
+REPLACES(ssize_t, sendfile, int to, int from, off_t* offset, size_t length) {
+  if (copy_fails(from, offset, to, NULL, length)) return -1;
+  return kernel(SYS_sendfile, to, from, offset, length);
+}
+ALSO(sendfile64, sendfile);
+
+#define COPY(name)                                                                               \
+  REPLACES(ssize_t, name, int from, off_t* from_offset, int to, off_t* to_offset, size_t length, \
+           unsigned flags) {                                                                     \
+    if (copy_fails(from, from_offset, to, to_offset, length)) return -1;                         \
+    return kernel6(SYS_##name, from, (long)from_offset, to, (long)to_offset, length, flags);     \
+  }
+COPY(copy_file_range)
+COPY(splice)
+
 REPLACES(ssize_t, read, int fd, void* bytes, size_t length) {
   if (read_fails(fd, -1, length)) return -1;
-  return real_read ? real_read(fd, bytes, length) : syscall(SYS_read, fd, bytes, length);
+  return real_read ? real_read(fd, bytes, length) : kernel(SYS_read, fd, bytes, length);
 }
 
 REPLACES(ssize_t, pread, int fd, void* bytes, size_t length, off_t offset) {
-  return read_fails(fd, offset, length) ? -1 : syscall(SYS_pread64, fd, bytes, length, offset);
+  return read_fails(fd, offset, length) ? -1 : kernel(SYS_pread64, fd, bytes, length, offset);
 }
 ALSO(pread64, pread);
 
-// Have ferror tell of a failure: glibc and musl both use this bit of the first word of a FILE.
-static size_t failed(FILE* file) {
-  *(int*)file |= 32;
-  return 0;
+REPLACES(ssize_t, readv, int fd, const struct iovec* parts, int count) {
+  REPLACED(readv);
+  return read_fails(fd, -1, bytes_of(parts, count)) ? -1 : real(fd, parts, count);
 }
 
-REPLACES(size_t, fwrite, const void* bytes, size_t size, size_t count, FILE* file) {
-  REPLACED(fwrite);
-  struct stat seen;
-  if (disk && disk->full && size && count && is_data(fileno(file), &seen) &&
-      fails(&disk->failed_writes, ENOSPC))
-    return failed(file);
-  return real(bytes, size, count, file);
+REPLACES(ssize_t, preadv, int fd, const struct iovec* parts, int count, off_t offset) {
+  if (read_fails(fd, offset, bytes_of(parts, count))) return -1;
+  return kernel(SYS_preadv, fd, parts, count, offset);
+}
+ALSO(preadv64, preadv);
+
+REPLACES(ssize_t, preadv2, int fd, const struct iovec* parts, int count, off_t offset, int flags) {
+  if (read_fails(fd, offset, bytes_of(parts, count))) return -1;
+  return kernel6(SYS_preadv2, fd, (long)parts, count, offset, 0, flags);
+}
+ALSO(preadv64v2, preadv2);
+
+REPLACES(ssize_t, __read_chk, int fd, void* bytes, size_t length, size_t room) {
+  REPLACED(__read_chk);
+  return read_fails(fd, -1, length) ? -1 : real(fd, bytes, length, room);
 }
 
-REPLACES(size_t, fread, void* bytes, size_t size, size_t count, FILE* file) {
-  REPLACED(fread);
-  if (disk && disk->unreadable && read_fails(fileno(file), ftello(file), size * count))
-    return failed(file);
-  return real(bytes, size, count, file);
+REPLACES(ssize_t, __pread_chk, int fd, void* bytes, size_t length, off_t offset, size_t room) {
+  REPLACED(__pread_chk);
+  return read_fails(fd, offset, length) ? -1 : real(fd, bytes, length, offset, room);
 }
+ALSO(__pread64_chk, __pread_chk);
+
+// --- sizes
 
 REPLACES(int, ftruncate, int fd, off_t size) {
   struct stat file;
-  if (size >= 0 && is_data(fd, &file)) record_overwrite(fd, &file, size, file.st_size, true);
-  return syscall(SYS_ftruncate, fd, size);
+  if (size >= 0 && announce(fd) && is_data(fd, &file))
+    record_overwrite(fd, &file, size, file.st_size, true);
+  return kernel(SYS_ftruncate, fd, size);
 }
 ALSO(ftruncate64, ftruncate);
+
+REPLACES(int, truncate, const char* name, off_t size) {
+  if (disk && size >= 0) record_cut(AT_FDCWD, name, size);
+  return kernel(SYS_truncate, name, size);
+}
+ALSO(truncate64, truncate);
+
+REPLACES(int, fallocate, int fd, int mode, off_t offset, off_t length) {
+  enum { PUNCHES = 2, ZEROES = 16, SHIFTS = 8 | 32 };  // SHIFTS: collapses or inserts a range
+  struct stat file;
+  if (offset >= 0 && length > 0 && announce(fd) && is_data(fd, &file)) {
+    if (disk->full && !(mode & (PUNCHES | SHIFTS)) && length > file.st_size - offset)
+      return -fails(&disk->failed_writes, ENOSPC);
+    if (mode & (PUNCHES | ZEROES)) record_overwrite(fd, &file, offset, length, false);
+    if (mode & SHIFTS) record_bypass(SHIFTED);
+  }
+  return kernel(SYS_fallocate, fd, mode, offset, length);
+}
+ALSO(fallocate64, fallocate);
+
+REPLACES(int, posix_fallocate, int fd, off_t offset, off_t length) {
+  REPLACED(posix_fallocate);
+  int before = errno, error = our_fallocate(fd, 0, offset, length) == 0 ? 0 : errno;
+  errno = before;
+  return error == EOPNOTSUPP ? real(fd, offset, length) : error;
+}
+ALSO(posix_fallocate64, posix_fallocate);
+
+// --- changes that the journal can't follow
+
+void before_mmap(int fd, int protection, int flags) {
+  struct stat file;
+  if (protection & PROT_WRITE && flags & MAP_SHARED && !(flags & MAP_ANONYMOUS) &&
+      is_data(fd, &file))
+    record_bypass(MAPPED);
+}
+
+REPLACES(void*, mmap, void* at, size_t length, int protection, int flags, int fd, off_t offset) {
+  before_mmap(fd, protection, flags);
+  if (real_mmap) return real_mmap(at, length, protection, flags, fd, offset);
+  return (void*)kernel6(SYS_mmap, (long)at, length, protection, flags, fd, offset);
+}
+ALSO(mmap64, mmap);
+
+// POSIX asynchronous I/O runs in threads of the C library. A request begins with its descriptor.
+static int* asynchronous(int* request) {
+  struct stat file;
+  if (request && is_data(*request, &file)) record_bypass(ASYNCHRONOUS);
+  return request;
+}
+
+REPLACES(int, aio_write, int* request) {
+  REPLACED(aio_write);
+  return real(asynchronous(request));
+}
+ALSO(aio_write64, aio_write);
+
+REPLACES(int, aio_fsync, int operation, int* request) {
+  REPLACED(aio_fsync);
+  return real(operation, asynchronous(request));
+}
+ALSO(aio_fsync64, aio_fsync);
 
 // --- syncs
 
@@ -138,12 +242,12 @@ static void wait_for_the_disk(int64_t number) {
 }
 
 // A sync covers what was there before it began, and counts once it has ended.
-static int synced(long call, int fd) {
+int synced(long call, int fd) {
   char path[PATH_BYTES];
   struct stat file;
-  if (!data_name(fd, path)) return syscall(call, fd);
+  if (!data_name(fd, path)) return kernel(call, fd);
   int64_t number = next_number();
-  if (syscall(SYS_fstat, fd, &file) != 0) return -1;
+  if (kernel(SYS_fstat, fd, &file) != 0) return -1;
   int64_t values[] = {file.st_ino, file.st_size};
   disk->syncs++;
   if (disk->slow_ms) wait_for_the_disk(number);
@@ -151,7 +255,7 @@ static int synced(long call, int fd) {
     record('F', number, values, 2, NULL, NULL);
     return -fails(&disk->failed_syncs, EIO);
   }
-  if (syscall(call, fd) != 0) return -1;
+  if (kernel(call, fd) != 0) return -1;
   record(S_ISDIR(file.st_mode) ? 'D' : 'S', number, values, 2, NULL, NULL);
   if (S_ISDIR(file.st_mode)) forget_kept(number);
   return 0;
@@ -162,16 +266,16 @@ REPLACES(int, fdatasync, int fd) { return synced(SYS_fdatasync, fd); }
 
 REPLACES(void, sync, void) {
   if (disk) record_all();
-  syscall(SYS_sync);
+  kernel(SYS_sync);
 }
 
 REPLACES(int, syncfs, int fd) {
   if (disk) record_all();
-  return syscall(SYS_syncfs, fd);
+  return kernel(SYS_syncfs, fd);
 }
 
 // It is not known which file is mapped there.
 REPLACES(int, msync, void* at, size_t length, int flags) {
   if (disk) record_all();
-  return syscall(SYS_msync, at, length, flags);
+  return kernel(SYS_msync, at, length, flags);
 }

@@ -10,7 +10,10 @@
 #include <stdio.h>
 #include <string.h>
 
-static const char* within_data(const char* path) {
+enum { FOLDER = O_RDONLY | O_DIRECTORY | O_CLOEXEC };
+
+// Return the name of a path in the data directory, NULL if it is elsewhere.
+const char* within_data(const char* path) {
   size_t length = strlen(data);
   if (strncmp(path, data, length) != 0) return NULL;
   if (path[length] != '/') return path[length] ? NULL : ".";
@@ -35,14 +38,17 @@ const char* data_name(int fd, char* path) {
 // The same for a name, which need not exist.
 const char* data_name_at(int folder, const char* name, char* path) {
   if (!disk) return NULL;
-  const char* slash = strrchr(name, '/');
-  snprintf(path, PATH_BYTES, "%.*s.", slash ? (int)(slash + 1 - name) : 0, name);
-  int parent = syscall(SYS_openat, folder, path, O_PATH | O_DIRECTORY | O_CLOEXEC);
+  int end = strlen(name);
+  while (end > 1 && name[end - 1] == '/') end--;  // the name of a folder may end with a slash
+  int base = end;
+  while (base > 0 && name[base - 1] != '/') base--;
+  snprintf(path, PATH_BYTES, "%.*s.", base, name);
+  int parent = kernel(SYS_openat, folder, path, O_PATH | O_DIRECTORY | O_CLOEXEC);
   if (parent < 0) return NULL;
   ssize_t length = path_of(parent, path);
   close(parent);
   if (length <= 0) return NULL;
-  snprintf(path + length, PATH_BYTES - length, "/%s", slash ? slash + 1 : name);
+  snprintf(path + length, PATH_BYTES - length, "/%.*s", end - base, name + base);
   return within_data(path);
 }
 
@@ -68,37 +74,71 @@ void record(char kind, int64_t number, const int64_t* values, int count, const c
   end = in_hex(in_hex(end, name), other);
   *end++ = '\n';
   int fd = open_own("journal", O_WRONLY | O_APPEND);
-  if (syscall(SYS_write, fd, line, end - line) != end - line) disk->unrecorded++;
+  if (kernel(SYS_write, fd, line, end - line) != end - line) disk->unrecorded++;
   if (fd >= 0) close(fd);
   errno = before;
 }
 
-static void record_folder(int fd) {
+void record_state(char kind, const struct stat* file, const char* name) {
+  int64_t modified = file->st_mtim.tv_sec * (int64_t)NANOS + file->st_mtim.tv_nsec;
+  record(kind, next_number(), (int64_t[]){file->st_ino, file->st_size, modified}, 3, name, NULL);
+}
+
+// Record that every write of a file is synced.
+void record_synchronous(const struct stat* file) {
+  disk->synchronous = 1;
+  record('K', next_number(), (int64_t[]){file->st_ino}, 1, NULL, NULL);
+}
+
+void record_bypass(enum Bypass kind) {
+  if (!(atomic_fetch_or(&disk->bypassed, 1 << kind) & 1 << kind))
+    record('Z', next_number(), (int64_t[]){kind}, 1, NULL, NULL);
+}
+
+enum Listing { SYNCED, AT_BOOT, WHILE_RUNNING };
+
+static void record_file(const struct stat* file, const char* name, enum Listing listing) {
+  if (listing != SYNCED) record_state('N', file, name);
+  record('S', next_number(), (int64_t[]){file->st_ino, file->st_size}, 2, NULL, NULL);
+  if (listing != WHILE_RUNNING) return;
+  // The server may have it open, and the lines that said how are gone with the previous journal.
+  record_state('O', file, name);
+  if (disk->synchronous) record_synchronous(file);
+}
+
+// `path`: the name of the folder, with `length` bytes; the names of its entries are appended to it.
+static void record_folder(int fd, char* path, int length, enum Listing listing) {
   DIR* folder = fdopendir(fd);
   if (!folder) disk->unrecorded++;
   for (struct dirent* entry; folder && (entry = readdir(folder));) {
     const char* name = entry->d_name;
     struct stat file;
     if (!strcmp(name, ".") || !strcmp(name, "..") || !strcmp(name, OWN) ||
-        syscall(SYS_newfstatat, fd, name, &file, AT_SYMLINK_NOFOLLOW) != 0)
+        kernel(SYS_newfstatat, fd, name, &file, AT_SYMLINK_NOFOLLOW) != 0)
       continue;
-    if (S_ISREG(file.st_mode))
-      record('S', next_number(), (int64_t[]){file.st_ino, file.st_size}, 2, NULL, NULL);
+    int end = length + snprintf(path + length, PATH_BYTES - length, length ? "/%s" : "%s", name);
+    if (end >= PATH_BYTES)
+      disk->unrecorded++;
+    else if (S_ISREG(file.st_mode))
+      record_file(&file, path, listing);
     else if (S_ISDIR(file.st_mode) && strcmp(name, "lost+found"))
-      record_folder(syscall(SYS_openat, fd, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+      record_folder(kernel(SYS_openat, fd, name, FOLDER), path, end, listing);
   }
   if (folder) closedir(folder);
 }
 
-// Record that all files and names are on the disk as they are now.
-void record_all(void) {
+static void record_listing(enum Listing listing) {
+  char path[PATH_BYTES];
   int before = errno;
   int64_t number = next_number();
-  record_folder(syscall(SYS_openat, AT_FDCWD, data, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  record_folder(kernel(SYS_openat, AT_FDCWD, data, FOLDER), path, 0, listing);
   record('B', number, NULL, 0, NULL, NULL);
   forget_kept(number);
   errno = before;
 }
+
+// Record that all files and names are on the disk as they are now.
+void record_all(void) { record_listing(SYNCED); }
 
 // Begin a journal: all that a machine finds when it starts is on its disk. `anew`: also if there is
 // one.
@@ -108,7 +148,11 @@ void begin_journal(bool anew) {
   close(fd);
   disk->unrecorded = 0;
   if (!anew) disk->saved = 0;
-  record_all();
+  // A program that bypassed the library may do so again before it listens, where nothing sees it.
+  int64_t bypassed = atomic_exchange(&disk->bypassed, 0);
+  for (int kind = 0; kind < BYPASS_KINDS; kind++)
+    if (bypassed & 1 << kind) record_bypass(kind);
+  record_listing(anew ? WHILE_RUNNING : AT_BOOT);
 }
 
 // Record that bytes of a file are about to be overwritten, or cut off.
@@ -118,14 +162,14 @@ void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t l
   int before = errno;
   char link[32], bytes[4096];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-  int from = syscall(SYS_openat, AT_FDCWD, link, O_RDONLY | O_CLOEXEC);
+  int from = kernel(SYS_openat, AT_FDCWD, link, O_RDONLY | O_CLOEXEC);
   int to = open_own("before", O_WRONLY | O_CREAT);
   int64_t at = atomic_fetch_add(&disk->saved, length), copied = 0;
   while (copied < length) {
     int64_t most =
         length - copied < (int64_t)sizeof bytes ? length - copied : (int64_t)sizeof bytes;
-    int64_t got = syscall(SYS_pread64, from, bytes, most, offset + copied);
-    if (got <= 0 || syscall(SYS_pwrite64, to, bytes, got, at + copied) != got) break;
+    int64_t got = kernel(SYS_pread64, from, bytes, most, offset + copied);
+    if (got <= 0 || kernel(SYS_pwrite64, to, bytes, got, at + copied) != got) break;
     copied += got;
   }
   if (from >= 0) close(from);
@@ -142,7 +186,7 @@ void keep(int folder, const char* name, int64_t number) {
   int length = snprintf(path, sizeof path, "%s/" OWN "/kept", data);
   mkdir(path, 0700);
   snprintf(path + length, sizeof path - length, "/%ld", (long)number);
-  if (syscall(SYS_linkat, folder, name, AT_FDCWD, path, 0) != 0 && errno != ENOENT)
+  if (kernel(SYS_linkat, folder, name, AT_FDCWD, path, 0) != 0 && errno != ENOENT)
     disk->unrecorded++;
 }
 
@@ -150,6 +194,6 @@ void forget_kept(int64_t before) {
   int fd = open_own("kept", O_RDONLY | O_DIRECTORY);
   DIR* folder = fd < 0 ? NULL : fdopendir(fd);
   for (struct dirent* entry; folder && (entry = readdir(folder));)
-    if (number_in(entry->d_name) < before) syscall(SYS_unlinkat, fd, entry->d_name, 0);
+    if (number_in(entry->d_name) < before) kernel(SYS_unlinkat, fd, entry->d_name, 0);
   if (folder) closedir(folder);
 }

@@ -18,7 +18,10 @@
 #include <stdint.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
+
+#include "kernel.h"
 
 enum { PATH_BYTES = 4096, MILLION = 1000000, NANOS = 1000000000 };
 #define OWN ".harness"  // the library's folder in the data directory
@@ -32,7 +35,13 @@ struct Disk {
   // What has happened. `unrecorded`: lines that the journal lacks.
   Shared syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
   Shared numbered, saved;  // lines of the journal; bytes of the file `before`
+  // `bypassed`: a bit for each `Bypass`. `unwatched`: a server runs without the filter of direct.c.
+  // `synchronous`: a file was opened with O_DSYNC.
+  Shared bypassed, unwatched, synchronous;
 };
+
+// Ways to change or sync a data file that the journal can't follow. journal.py has their numbers.
+enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
 
 struct Clocks {
   Shared changes;  // odd during one
@@ -71,16 +80,40 @@ void sleep_ns(int64_t ns);
 // files.c
 void start_files(void);
 bool is_data(int fd, struct stat* file);
+bool fails(Shared* count, int error);
+size_t bytes_of(const struct iovec* parts, int count);
+bool write_fails(int fd, int64_t offset, size_t length);
+bool read_fails(int fd, int64_t offset, size_t length);
+void before_mmap(int fd, int protection, int flags);
+int synced(long call, int fd);
 
-// names.c
+// descriptors.c
+void start_descriptors(void);
+void adopt_descriptors(void);
+bool announce(int fd);
 bool may_overwrite(int fd, int64_t offset);
+void mark_positioned(int fd);
+bool is_positioned(int fd);
+void record_cut(int folder, const char* name, int64_t size);
+bool before_open(int folder, const char* name, int flags);
+int after_open(int fd, int flags, bool is_new);
+int open_at(int folder, const char* name, int flags, mode_t mode);
+int after_dup(int fd, int copy);
+int after_fcntl(int fd, int command, long argument, int result);
+
+// direct.c
+void watch_direct_calls(void);
 
 // journal.c
+const char* within_data(const char* path);
 const char* data_name(int fd, char* path);
 const char* data_name_at(int folder, const char* name, char* path);
 int64_t next_number(void);
 void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
             const char* other);
+void record_state(char kind, const struct stat* file, const char* name);
+void record_synchronous(const struct stat* file);
+void record_bypass(enum Bypass kind);
 void record_all(void);
 void begin_journal(bool anew);
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts);

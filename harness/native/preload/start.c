@@ -30,11 +30,11 @@ void* replaced(const char* name) {
 int open_own(const char* name, int flags) {
   char path[PATH_BYTES + 64];
   snprintf(path, sizeof path, "%s/" OWN "/%s", data, name);
-  return syscall(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
+  return kernel(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
 }
 
 static void* mapped(int fd, const char* name) {
-  if (fd < 0 || syscall(SYS_ftruncate, fd, 4096L) != 0) give_up("make", name);
+  if (fd < 0 || kernel(SYS_ftruncate, fd, 4096L) != 0) give_up("make", name);
   void* page = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
   if (page == MAP_FAILED) give_up("map", name);
   close(fd);
@@ -75,9 +75,10 @@ static _Noreturn void obey(const char* order) {
     set_clocks(0, -clocks->skew_ns);
   }
   long skew = skew_ns(true_ns());
-  dprintf(1, "harness %ld %ld %ld %ld %ld %ld %ld %ld\n", (long)disk->syncs,
+  dprintf(1, "harness %ld %ld %ld %ld %ld %ld %ld %ld %ld\n", (long)disk->syncs,
           (long)disk->failed_syncs, (long)disk->failed_writes, (long)disk->failed_reads,
-          (long)disk->listens, (long)disk->unrecorded, skew + (long)clocks->jumped_ns, skew);
+          (long)disk->listens, (long)disk->unrecorded, (long)disk->unwatched,
+          skew + (long)clocks->jumped_ns, skew);
   _exit(0);
 }
 
@@ -85,6 +86,7 @@ __attribute__((constructor)) static void start(void) {
   int before = errno;
   start_clocks();
   start_files();
+  start_descriptors();
   const char *given = getenv("HARNESS_DATA"), *shared = getenv("HARNESS_CLOCK");
   if (!given) return;
   if (!realpath(given, data)) give_up("find", given);
@@ -92,17 +94,21 @@ __attribute__((constructor)) static void start(void) {
   snprintf(own, sizeof own, "%s/" OWN, data);
   mkdir(own, 0700);
   int flags = O_RDWR | O_CREAT | O_CLOEXEC;
-  int fd = shared ? syscall(SYS_openat, AT_FDCWD, shared, flags, 0600) : open_own("clocks", flags);
+  int fd = shared ? kernel(SYS_openat, AT_FDCWD, shared, flags, 0600) : open_own("clocks", flags);
   clocks = mapped(fd, shared ? shared : own);
   disk = mapped(open_own("disk", flags), own);
   const char* order = getenv("HARNESS_ORDER");
   if (order) obey(order);
   begin_journal(false);
+  adopt_descriptors();
   errno = before;
 }
 
 // The process that listens is the server, whatever has started it, and calls the C library.
 REPLACES(int, listen, int fd, int backlog) {
-  if (disk) disk->listens++;
-  return syscall(SYS_listen, fd, backlog);
+  if (disk) {
+    disk->listens++;
+    watch_direct_calls();
+  }
+  return kernel(SYS_listen, fd, backlog);
 }

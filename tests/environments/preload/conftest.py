@@ -26,6 +26,7 @@ class Nothing(random.Random):
 class Bench:
     def __init__(self, folder: Path) -> None:
         self.data = folder
+        self.bypassed: tuple[str, ...] = ()  # the reasons that the last cut gave
         folder.mkdir()
         self.machine = Machine(shell=LocalShell(), library=str(orders.library()), data=str(folder))
         self.env = {**os.environ, **self.machine.variables(), "LD_PRELOAD": self.machine.library}
@@ -46,7 +47,9 @@ class Bench:
         """Cut the power; return the files that are left."""
         shell, data = LocalShell(), str(self.data)
         cache, files = power.seen(asyncio.run(shell.run(power.looking(data))), renames_write=ext4)
-        asyncio.run(shell.run(power.loss(data, cache, files, rng or Nothing()).script))
+        loss = power.loss(data, cache, files, rng or Nothing())
+        asyncio.run(shell.run(loss.script))
+        self.bypassed = loss.bypassed
         return self.files()
 
     def files(self) -> dict[str, bytes]:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -12,9 +15,10 @@ from pathlib import Path
 import pytest
 
 from harness.binaries import find_server
-from tests.conftest import require
+from tests.conftest import require, server
 from tests.environments.conftest import harness
 from tests.environments.preload.conftest import Bench
+from tests.support.live import Redis, redis_server
 
 HOUR_NS = 3600 * 10**9
 PROGRAM = r"""
@@ -149,3 +153,52 @@ def test_redis_keeps_what_it_syncs(tmp_path: Path, appendfsync: str, code: int) 
                   "--seed", "1")  # fmt: skip
     assert ran.code == code, ran.out + ran.err
     assert ("promised under power-all: with appendfsync always" in ran.out) == bool(code)
+
+
+SYNC_WITHOUT_LIBC = r"""
+#include <sys/syscall.h>
+#include <unistd.h>
+static int direct(long call, int fd) {
+#ifdef INSTRUCTION
+  __asm__ volatile("syscall" : "+a"(call) : "D"(fd) : "rcx", "r11", "memory");
+  return call;
+#else
+  return syscall(call, fd);
+#endif
+}
+int fsync(int fd) { return direct(SYS_fsync, fd); }
+int fdatasync(int fd) { return direct(SYS_fdatasync, fd); }
+"""
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("how", "code"), [("FUNCTION", 0), ("INSTRUCTION", 2)])
+def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str, code: int) -> None:
+    if how == "INSTRUCTION" and platform.machine() != "x86_64":
+        pytest.skip("the instruction is that of x86-64")
+    shim, binary = tmp_path / "direct.so", tmp_path / "redis-server"
+    argv = ["cc", "-shared", "-fPIC", f"-D{how}", "-xc", "-", "-o", str(shim)]
+    subprocess.run(argv, input=SYNC_WITHOUT_LIBC, text=True, check=True)
+    binary.write_text(
+        f'#!/bin/sh\nLD_PRELOAD="{shim} $LD_PRELOAD" exec {find_server("redis")} "$@"\n'
+    )
+    binary.chmod(0o700)
+    ran = harness(tmp_path, "--nodes", "1", "--binary", str(binary), "--workload", "set",
+                  "--nemesis", "power", "--option", "appendonly=yes", "--option",
+                  "appendfsync=always", "--time-limit", "3", "--interval", "0.5",
+                  "--seed", "1")  # fmt: skip
+    assert ran.code == code, ran.out + ran.err
+    assert ("n1: the server synced by a direct system call" in ran.results["why"]) == bool(code)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("name", ["redis-7.0", "valkey-9.1"])
+def test_a_monotonic_clock_that_faults_can_not_reach_is_reported(tmp_path: Path, name: str) -> None:
+    with redis_server(tmp_path, version=name) as port, contextlib.closing(Redis(port)) as redis:
+        reads_counter = b"monotonic_clock:POSIX" not in redis.call("INFO", "server")
+    ran = harness(tmp_path, "--nodes", "1", "--binary", str(server(name)), "--nemesis",
+                  "clock-drift", "--workload", "ttl", "--time-limit", "2", "--interval", "0.5",
+                  "--seed", "1")  # fmt: skip
+    warning = "clock-drift reached only the wall clock of n1"
+    for text in (ran.out, str(ran.results["warnings"]), (ran.folder / "report.html").read_text()):
+        assert (warning in re.sub(r"<[^>]*>", "", " ".join(text.split()))) == reads_counter

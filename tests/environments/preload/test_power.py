@@ -104,6 +104,7 @@ def test_what_is_left_is_what_the_model_allows(calls, seed: int | None) -> None:
         bench = Bench(Path(folder) / "data")
         bench.python("\n".join(model.lines))
         left = bench.cut(None if seed is None else random.Random(seed))
+        assert not bench.bypassed
         if seed is None:
             assert left == {name: file.synced for name, file in model.names[0].items()}
         assert any(

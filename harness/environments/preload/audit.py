@@ -1,0 +1,126 @@
+"""Finds changes of a data directory that bypassed the preloaded library.
+
+The library reports the calls that it noticed but can't follow. All other changes show as a
+difference between the directory and the journal, whose lines `journal` describes. The comparison
+allows for a process that was killed between a call and its line.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from harness.environments.preload.orders import OWN
+
+# In the order of `enum Bypass` in machine.h.
+BYPASSES: Final = (
+    "the server synced by a direct system call",
+    "the server changed a data file by a direct system call",
+    "the server uses io_uring or asynchronous I/O",
+    "the server mapped a data file into memory for writing",
+    "the server collapsed or inserted a range of a data file",
+)
+UNWATCHED: Final = "no sync was seen, and this kernel does not report direct system calls"
+MAX_REASONS: Final = 3
+_UNLISTED: Final = frozenset({OWN, "lost+found"})  # the library skips these folders
+
+
+class Listed(NamedTuple):
+    """The state of a file. `modified`: in nanoseconds since 1970."""
+
+    inode: int
+    size: int
+    modified: int = 0
+
+    def differs_from(self, earlier: Listed) -> bool:
+        """Return whether the file has changed. Some versions of stat print only whole seconds."""
+        unit = 1 if self.modified % 10**9 else 10**9
+        return (self.size, self.modified // unit) != (earlier.size, earlier.modified // unit)
+
+
+@dataclass
+class Audit:
+    """What the journal implies about the files of a data directory.
+
+    Attributes:
+        found: Bypasses that the journal itself shows.
+        allowed: Every pair of a name and an inode that the journal has had.
+        expected: The inode of each name, if all recorded changes took place.
+        untouched: The initial state of each file that nobody wrote through the library, by inode.
+        has_writes: Whether any file was created or written through the library.
+    """
+
+    found: list[str] = field(default_factory=list)
+    allowed: set[tuple[str, int]] = field(default_factory=set)
+    expected: dict[str, int] = field(default_factory=dict)
+    untouched: dict[int, Listed] = field(default_factory=dict)
+    has_writes: bool = False
+    _changed: list[str] = field(default_factory=list)
+
+    def note(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
+        """Apply a line of the journal."""
+        self.has_writes |= kind in "CO"
+        if kind == "Z":
+            self.found.append(BYPASSES[values[0]])
+        elif kind == "V":
+            self._move_folder(f"{names[0]}/", f"{names[1]}/")
+        elif kind == "O":
+            now = Listed(*values)
+            if now.differs_from(self.untouched.pop(now.inode, now)):
+                self._changed.append(names[0])
+            if not now.size:  # whoever created the file, it has no content to account for
+                self.allowed.add((names[0], now.inode))
+        elif kind == "N":
+            self.untouched[values[0]] = Listed(*values)
+        elif kind == "C":
+            self.untouched.pop(values[0], None)
+        elif kind in "RU":
+            self.expected = {n: inode for n, inode in self.expected.items() if inode != values[0]}
+        elif kind == "X":
+            self._name(names[0], values[1])
+        if kind in "NCLRX" and names:
+            self._name(names[-1], values[0])
+
+    def _name(self, name: str, inode: int) -> None:
+        self.allowed.add((name, inode))
+        self.expected[name] = inode
+
+    def _move_folder(self, old: str, new: str) -> None:
+        def moved(name: str) -> str:
+            return new + name.removeprefix(old) if name.startswith(old) else name
+
+        self.allowed |= {(moved(name), inode) for name, inode in self.allowed}
+        self.expected = {moved(name): inode for name, inode in self.expected.items()}
+
+    def reasons(
+        self, listed: Mapping[str, Listed], durable: Mapping[int, int], ignored: Collection[str]
+    ) -> tuple[str, ...]:
+        """Return the first reasons why the journal is incomplete; none if it explains the files.
+
+        `durable`: by inode, the synced bytes that no recorded truncation has removed. `ignored`:
+        the names of files that may change without the library.
+        """
+        changes = [
+            f"{name!r} was {how} without the disk library"
+            for name, how in self._differences(listed, durable)
+            if name not in ignored and _UNLISTED.isdisjoint(name.split("/"))
+        ]
+        return tuple(dict.fromkeys([*self.found, *changes]))[:MAX_REASONS]
+
+    def _differences(
+        self, listed: Mapping[str, Listed], durable: Mapping[int, int]
+    ) -> Iterator[tuple[str, str]]:
+        yield from ((name, "changed") for name in self._changed)
+        for name, file in sorted(listed.items()):
+            if (name, file.inode) not in self.allowed:
+                if file.size:
+                    yield name, "created or renamed"
+            elif file.differs_from(self.untouched.get(file.inode, file)):
+                yield name, "changed"
+            elif file.size < durable.get(file.inode, 0):
+                yield name, "truncated"
+        inodes = {file.inode for file in listed.values()}
+        for name, inode in sorted(self.expected.items()):
+            if inode not in inodes and durable.get(inode):
+                yield name, "removed or replaced"

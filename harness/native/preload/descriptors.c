@@ -1,0 +1,212 @@
+// File descriptors: the calls that open or duplicate a data file, and what is known about each
+// descriptor, so that a write to a socket or to the end of a file needs no system call of ours.
+#include "machine.h"
+
+#include <dirent.h>
+#include <stdarg.h>
+
+enum { DESCRIPTORS = 1 << 16 };
+enum {
+  WRITABLE = 1,   // a data file that is open for writing
+  SEEKABLE = 2,   // without O_APPEND, so a write may overwrite
+  ANNOUNCED = 4,  // the journal has an `O` line for it
+  STREAM = 8,     // its FILE may be positioned before the end
+};
+
+// `close` is not replaced, so an entry may be stale. That costs one fstat.
+static _Atomic uint8_t states[DESCRIPTORS];
+static int (*real_fcntl)(int, int, ...);
+
+static int state_of(int fd) {
+  return fd < 0 ? 0 : fd < DESCRIPTORS ? states[fd] : WRITABLE | SEEKABLE | STREAM;
+}
+
+static void set_state(int fd, int state) {
+  if (fd >= 0 && fd < DESCRIPTORS) states[fd] = state;
+}
+
+// Record that the library accounts for the changes of a file from now on. Returns whether it is a
+// data file.
+bool announce(int fd) {
+  char path[PATH_BYTES];
+  struct stat file;
+  int before = errno;
+  const char* name = data_name(fd, path);
+  bool is_file = name && kernel(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
+  if (is_file) record_state('O', &file, name);
+  errno = before;
+  return is_file;
+}
+
+// Return whether a write may be before the end of a file. `offset`: -1 for the descriptor's.
+bool may_overwrite(int fd, int64_t offset) {
+  struct stat file;
+  int state = state_of(fd), before = errno;
+  if (!(state & SEEKABLE)) return false;
+  bool is_file = kernel(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
+  errno = before;
+  if (is_file && !(state & ANNOUNCED) && (is_file = announce(fd))) set_state(fd, state | ANNOUNCED);
+  if (!is_file) set_state(fd, 0);
+  return is_file && (offset < 0 ? lseek(fd, 0, SEEK_CUR) : offset) < file.st_size;
+}
+
+void mark_positioned(int fd) {
+  if (state_of(fd) & SEEKABLE) set_state(fd, state_of(fd) | STREAM);
+}
+
+bool is_positioned(int fd) { return state_of(fd) & STREAM; }
+
+// Record what a truncation of the named file to `size` is about to cut off.
+void record_cut(int folder, const char* name, int64_t size) {
+  struct stat file;
+  int fd = kernel(SYS_openat, folder, name, O_PATH | O_CLOEXEC);
+  if (fd < 0) return;
+  if (announce(fd) && is_data(fd, &file)) record_overwrite(fd, &file, size, file.st_size, true);
+  close(fd);
+}
+
+// Call before a file is opened. Returns whether it will be created, and records what O_TRUNC cuts.
+bool before_open(int folder, const char* name, int flags) {
+  if (!disk) return false;
+  if ((flags & O_TMPFILE) == O_TMPFILE) return true;
+  if (!(flags & (O_CREAT | O_TRUNC))) return false;
+  int before = errno;
+  bool is_new = kernel(SYS_faccessat, folder, name, F_OK) != 0;
+  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_cut(folder, name, 0);
+  errno = before;
+  return is_new;
+}
+
+// Call with the result of opening a file, which it returns.
+int after_open(int fd, int flags, bool is_new) {
+  char path[PATH_BYTES];
+  struct stat file;
+  bool writes = flags & (O_WRONLY | O_RDWR);
+  set_state(fd, 0);
+  if (fd < 0 || !(is_new || writes) || !is_data(fd, &file)) return fd;
+  int64_t inode = file.st_ino;
+  if (is_new) record('C', next_number(), &inode, 1, file.st_nlink ? data_name(fd, path) : 0, NULL);
+  if (!writes) return fd;
+  // Appends need not pass through the library. Existing bytes must, so such a file is announced
+  // only by its first write.
+  bool only_appends = flags & O_APPEND || !file.st_size;
+  if (only_appends && !is_new) announce(fd);
+  set_state(fd, WRITABLE | (flags & O_APPEND ? 0 : SEEKABLE) | (only_appends ? ANNOUNCED : 0));
+  if (flags & O_DSYNC) record_synchronous(&file);
+  return fd;
+}
+
+void start_descriptors(void) { real_fcntl = replaced("fcntl"); }
+
+// Take over the descriptors that the process has inherited across exec.
+void adopt_descriptors(void) {
+  DIR* folder = opendir("/proc/self/fd");
+  for (struct dirent* entry; folder && (entry = readdir(folder));) {
+    int fd = number_in(entry->d_name), flags = kernel(SYS_fcntl, fd, F_GETFL);
+    if (entry->d_name[0] != '.' && flags >= 0) after_open(fd, flags, false);
+  }
+  if (folder) closedir(folder);
+}
+
+// --- opening
+
+int open_at(int folder, const char* name, int flags, mode_t mode) {
+  bool is_new = before_open(folder, name, flags);
+  return after_open(kernel(SYS_openat, folder, name, flags, mode), flags, is_new);
+}
+
+// The argument after the flags, which the kernel ignores where there is none.
+#define MODE                          \
+  va_list more;                       \
+  va_start(more, flags);              \
+  mode_t mode = va_arg(more, mode_t); \
+  va_end(more)
+
+REPLACES(int, open, const char* name, int flags, ...) {
+  MODE;
+  return open_at(AT_FDCWD, name, flags, mode);
+}
+ALSO(open64, open);
+ALSO(__open, open);
+ALSO(__open64, open);
+
+REPLACES(int, openat, int folder, const char* name, int flags, ...) {
+  MODE;
+  return open_at(folder, name, flags, mode);
+}
+ALSO(openat64, openat);
+
+// _FORTIFY_SOURCE calls these where the flags are not constant and there is no mode. The C library
+// aborts if the flags need one.
+REPLACES(int, __openat_2, int folder, const char* name, int flags) {
+  if (!(flags & O_CREAT) && (flags & O_TMPFILE) != O_TMPFILE)
+    return open_at(folder, name, flags, 0);
+  REPLACED(__openat_2);
+  return real(folder, name, flags);
+}
+ALSO(__openat64_2, __openat_2);
+
+REPLACES(int, __open_2, const char* name, int flags) {
+  return our___openat_2(AT_FDCWD, name, flags);
+}
+ALSO(__open64_2, __open_2);
+
+REPLACES(int, creat, const char* name, mode_t mode) {
+  return open_at(AT_FDCWD, name, O_WRONLY | O_CREAT | O_TRUNC, mode);
+}
+ALSO(creat64, creat);
+
+REPLACES(int, mkostemps, char* pattern, int suffix, int flags) {
+  REPLACED(mkostemps);
+  return after_open(real(pattern, suffix, flags), flags | O_RDWR, true);
+}
+ALSO(mkostemps64, mkostemps);
+
+REPLACES(int, mkostemp, char* pattern, int flags) { return our_mkostemps(pattern, 0, flags); }
+ALSO(mkostemp64, mkostemp);
+
+REPLACES(int, mkstemps, char* pattern, int suffix) { return our_mkostemps(pattern, suffix, 0); }
+ALSO(mkstemps64, mkstemps);
+
+REPLACES(int, mkstemp, char* pattern) { return our_mkostemps(pattern, 0, 0); }
+ALSO(mkstemp64, mkstemp);
+
+// --- duplicating
+
+// Call with the result of duplicating `fd`, which it returns.
+int after_dup(int fd, int copy) {
+  set_state(copy, state_of(fd));
+  return copy;
+}
+
+// Call with the result of fcntl, which it returns.
+int after_fcntl(int fd, int command, long argument, int result) {
+  if (command == F_DUPFD || command == F_DUPFD_CLOEXEC) return after_dup(fd, result);
+  if (command == F_SETFL && result == 0 && !(argument & O_APPEND) && state_of(fd) & WRITABLE)
+    set_state(fd, state_of(fd) | SEEKABLE);
+  return result;
+}
+
+REPLACES(int, dup, int fd) { return after_dup(fd, kernel(SYS_dup, fd)); }
+
+REPLACES(int, dup3, int fd, int copy, int flags) {
+  return after_dup(fd, kernel(SYS_dup3, fd, copy, flags));
+}
+
+REPLACES(int, dup2, int fd, int copy) {
+  if (fd != copy) return our_dup3(fd, copy, 0);
+  return kernel(SYS_fcntl, fd, F_GETFD) < 0 ? -1 : fd;
+}
+ALSO(__dup2, dup2);
+
+REPLACES(int, fcntl, int fd, int command, ...) {
+  va_list more;
+  va_start(more, command);
+  long argument = va_arg(more, long);
+  va_end(more);
+  int result =
+      real_fcntl ? real_fcntl(fd, command, argument) : kernel(SYS_fcntl, fd, command, argument);
+  return after_fcntl(fd, command, argument, result);
+}
+ALSO(fcntl64, fcntl);
+ALSO(__fcntl, fcntl);

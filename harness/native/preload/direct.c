@@ -1,0 +1,287 @@
+// Calls that do not use the C library's function of their name.
+//
+// `syscall` is replaced, and dispatches to the other replacements. A system call instruction can't
+// be replaced, so a seccomp filter reports it to a thread of the server, which records that the
+// journal is incomplete and lets the call proceed. Alternatives that were rejected: SIGSYS kills a
+// thread that blocks signals; "the file grew and no sync was seen" is also true of a server that is
+// told not to sync; and clean pages in the cache may be the work of the kernel's own writeback.
+#include "machine.h"
+
+#include <dirent.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+
+#ifndef AUDIT_ARCH
+void watch_direct_calls(void) { disk->unwatched = 1; }
+#else
+
+#pragma weak pthread_create  // a program may lack it with glibc before 2.34
+
+// Calls that are newer than some headers. Their numbers are the same on all architectures.
+enum { IO_URING_SETUP = 425, IO_URING_ENTER = 426, CLOSE_RANGE = 436, OPENAT2 = 437 };
+
+// Declare the replacement that another file defines.
+#define OURS(type, name, ...) type our_##name(__VA_ARGS__) __asm__(#name)
+OURS(int, renameat2, int, long, int, long, unsigned);
+OURS(int, linkat, int, long, int, long, int);
+OURS(int, unlinkat, int, long, int);
+OURS(int, truncate, long, off_t);
+OURS(int, ftruncate, int, off_t);
+OURS(int, fallocate, int, int, off_t, off_t);
+OURS(ssize_t, pwrite, int, long, size_t, off_t);
+OURS(ssize_t, pwritev, int, long, int, off_t);
+OURS(ssize_t, pwritev2, int, long, int, off_t, int);
+OURS(ssize_t, sendfile, int, int, long, size_t);
+OURS(ssize_t, copy_file_range, int, long, int, long, size_t, unsigned);
+OURS(ssize_t, splice, int, long, int, long, size_t, unsigned);
+OURS(int, syncfs, int);
+OURS(int, msync, long, size_t, int);
+
+// libuv, and so Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring that is
+// created through `syscall` counts as a bypass only when it holds another kind of request.
+enum { MAX_RINGS = 64, REQUEST_BYTES = 64, NO_OPERATION = 0, EPOLL_CTL = 29 };
+static struct Ring {
+  int fd;
+  size_t bytes, stride;
+  const volatile uint8_t* _Atomic requests;  // each begins with its opcode
+} rings[MAX_RINGS];
+static _Atomic int ring_count;
+
+// `parameters`: a struct io_uring_params, as the kernel has filled it in.
+static int after_ring_setup(int fd, const uint32_t* parameters) {
+  enum { ENTRIES = 0, FLAGS = 2, DOUBLE_SIZE = 1 << 10, AT_REQUESTS = 0x10000000 };
+  if (fd < 0) return fd;
+  int index = ring_count++;
+  size_t stride = parameters[FLAGS] & DOUBLE_SIZE ? 2 * REQUEST_BYTES : REQUEST_BYTES;
+  size_t bytes = stride * parameters[ENTRIES];
+  long at =
+      index < MAX_RINGS ? kernel6(SYS_mmap, 0, bytes, PROT_READ, MAP_SHARED, fd, AT_REQUESTS) : -1;
+  if (at == -1) {
+    record_bypass(ASYNCHRONOUS);
+  } else {
+    rings[index].fd = fd, rings[index].bytes = bytes, rings[index].stride = stride;
+    rings[index].requests = (const uint8_t*)at;
+  }
+  return fd;
+}
+
+// All rings are inspected: one that the kernel polls gets requests without a system call.
+static void inspect_rings(void) {
+  for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++) {
+    const volatile uint8_t* requests = disk->bypassed & 1 << ASYNCHRONOUS ? NULL : ring->requests;
+    for (size_t at = 0; requests && at < ring->bytes; at += ring->stride)
+      if (requests[at] != NO_OPERATION && requests[at] != EPOLL_CTL) record_bypass(ASYNCHRONOUS);
+  }
+}
+
+static bool is_inspected(int fd) {
+  for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++)
+    if (ring->requests && ring->fd == fd) return true;
+  return false;
+}
+
+static long dispatch(long call, long a, long b, long c, long d, long e, long f) {
+  // clang-format off
+  switch (call) {
+#ifdef SYS_open
+    case SYS_open: return open_at(AT_FDCWD, (const char*)a, b, c);
+    case SYS_creat: return open_at(AT_FDCWD, (const char*)a, O_WRONLY | O_CREAT | O_TRUNC, b);
+    case SYS_rename: return our_renameat2(AT_FDCWD, a, AT_FDCWD, b, 0);
+    case SYS_link: return our_linkat(AT_FDCWD, a, AT_FDCWD, b, 0);
+    case SYS_unlink: return our_unlinkat(AT_FDCWD, a, 0);
+    case SYS_dup2:
+#endif
+    case SYS_dup:
+    case SYS_dup3: return after_dup(a, kernel(call, a, b, c));
+    case SYS_fcntl: return after_fcntl(a, b, c, kernel(call, a, b, c));
+    case SYS_openat: return open_at(a, (const char*)b, c, d);
+    case OPENAT2: {
+      int flags = c ? *(const uint64_t*)c : 0;
+      bool is_new = before_open(a, (const char*)b, flags);
+      return after_open(kernel(call, a, b, c, d), flags, is_new);
+    }
+    case SYS_renameat: return our_renameat2(a, b, c, d, 0);
+    case SYS_renameat2: return our_renameat2(a, b, c, d, e);
+    case SYS_linkat: return our_linkat(a, b, c, d, e);
+    case SYS_unlinkat: return our_unlinkat(a, b, c);
+    case SYS_truncate: return our_truncate(a, b);
+    case SYS_ftruncate: return our_ftruncate(a, b);
+    case SYS_fallocate: return our_fallocate(a, b, c, d);
+    case SYS_write: if (write_fails(a, -1, c)) return -1; break;
+    case SYS_writev: if (write_fails(a, -1, bytes_of((const void*)b, c))) return -1; break;
+    case SYS_pwrite64: return our_pwrite(a, b, c, d);
+    case SYS_pwritev: return our_pwritev(a, b, c, d);
+    case SYS_pwritev2: return our_pwritev2(a, b, c, d, f);
+    case SYS_sendfile: return our_sendfile(a, b, c, d);
+    case SYS_copy_file_range: return our_copy_file_range(a, b, c, d, e, f);
+    case SYS_splice: return our_splice(a, b, c, d, e, f);
+    case SYS_read: if (read_fails(a, -1, c)) return -1; break;
+    case SYS_pread64: if (read_fails(a, d, c)) return -1; break;
+    case SYS_mmap: before_mmap(e, c, d); break;
+    case SYS_fsync:
+    case SYS_fdatasync: return synced(call, a);
+    case SYS_sync: record_all(); return kernel(call);
+    case SYS_syncfs: return our_syncfs(a);
+    case SYS_msync: return our_msync(a, b, c);
+    case SYS_io_submit: record_bypass(ASYNCHRONOUS); return kernel(call, a, b, c);
+    case IO_URING_SETUP: return after_ring_setup(kernel(call, a, b), (const uint32_t*)b);
+    case IO_URING_ENTER: inspect_rings(); break;
+  }
+  // clang-format on
+  return kernel6(call, a, b, c, d, e, f);
+}
+
+// Allocators call it before the library has started.
+REPLACES(long, syscall, long call, ...) {
+  long args[6];
+  va_list more;
+  va_start(more, call);
+  for (int i = 0; i < 6; i++) args[i] = va_arg(more, long);
+  va_end(more);
+  return (disk ? dispatch : kernel6)(call, args[0], args[1], args[2], args[3], args[4], args[5]);
+}
+
+// --- system call instructions
+
+// The kernel's interface, see seccomp_unotify(2). A compiler for musl often lacks its headers.
+struct Instruction {
+  uint16_t code;
+  uint8_t if_true, if_false;
+  uint32_t value;
+};
+struct Notification {
+  uint64_t id;
+  uint32_t thread, flags, call, arch;
+  uint64_t address, args[6];
+};
+struct Response {
+  uint64_t id, result;
+  uint32_t error, flags;
+};
+enum { LOAD = 0x20, IF_EQUAL = 0x15, IF_ANY_BIT = 0x45, RETURN = 0x06 };
+enum { AT_CALL = 0, AT_ARCH = 4, AT_ARGS = 16, ALLOW = 0x7fff0000, NOTIFY = 0x7fc00000 };
+enum { SET_FILTER = 1, NO_NEW_PRIVS = 38, UNSHARE = 2, CONTINUE = 1 };
+enum { FILTER_FLAGS = 1 | 4 | 8 | 16 };  // TSYNC, SPEC_ALLOW, NEW_LISTENER, TSYNC_ESRCH
+#define RECEIVE 0xc0502100
+#define SEND 0xc0182101
+
+// `write` is absent: the C library flushes streams with it, and every reply would be filtered.
+static const struct Watched {
+  int call;
+  enum Bypass kind;
+  bool has_descriptor;  // as its first argument
+  int flags_argument;   // if not 0: the call matters only with O_DSYNC in this argument
+} WATCHED[] = {
+    {SYS_fsync, DIRECT_SYNC, true, 0},        {SYS_fdatasync, DIRECT_SYNC, true, 0},
+    {SYS_sync, DIRECT_SYNC, false, 0},        {SYS_syncfs, DIRECT_SYNC, false, 0},
+    {SYS_msync, DIRECT_SYNC, false, 0},       {SYS_openat, DIRECT_SYNC, false, 2},
+#ifdef SYS_open
+    {SYS_open, DIRECT_SYNC, false, 1},
+#endif
+    {SYS_pwrite64, DIRECT_WRITE, true, 0},    {SYS_pwritev, DIRECT_WRITE, true, 0},
+    {SYS_pwritev2, DIRECT_WRITE, true, 0},    {SYS_ftruncate, DIRECT_WRITE, true, 0},
+    {SYS_fallocate, DIRECT_WRITE, true, 0},   {SYS_io_submit, ASYNCHRONOUS, false, 0},
+    {IO_URING_SETUP, ASYNCHRONOUS, false, 0},
+};
+enum { WATCHED_COUNT = sizeof WATCHED / sizeof *WATCHED };
+
+// Return the descriptor on which notifications arrive, or -1. The call's number is tested before
+// its arguments, so the kernel can skip the filter for all other calls.
+static int install_filter(void) {
+  struct Instruction code[4 + 7 * WATCHED_COUNT + 1] = {{LOAD, 0, 0, AT_ARCH},
+                                                        {IF_EQUAL, 1, 0, AUDIT_ARCH},
+                                                        {RETURN, 0, 0, ALLOW},
+                                                        {LOAD, 0, 0, AT_CALL}};
+  struct Instruction* end = code + 4;
+  for (const struct Watched* each = WATCHED; each < WATCHED + WATCHED_COUNT; each++) {
+    *end++ = (struct Instruction){IF_EQUAL, 0, each->flags_argument ? 6 : 4, each->call};
+    if (each->flags_argument) {
+      *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * each->flags_argument};
+      *end++ = (struct Instruction){IF_ANY_BIT, 0, 3, O_DSYNC};
+    }
+    *end++ = (struct Instruction){LOAD, 0, 0, AT_ARGS + 8 * 5 + 4};
+    *end++ = (struct Instruction){IF_EQUAL, 1, 0, COOKIE};
+    *end++ = (struct Instruction){RETURN, 0, 0, NOTIFY};
+    *end++ = (struct Instruction){RETURN, 0, 0, ALLOW};
+  }
+  *end++ = (struct Instruction){RETURN, 0, 0, ALLOW};
+  struct {
+    uint16_t length;
+    struct Instruction* code;
+  } program = {end - code, code};
+  int listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
+  if (listener < 0 && errno == EACCES && kernel(SYS_prctl, NO_NEW_PRIVS, 1) == 0)
+    listener = kernel(SYS_seccomp, SET_FILTER, FILTER_FLAGS, &program);
+  return listener;
+}
+
+static void inspect(const struct Notification* seen) {
+  char link[64], path[PATH_BYTES];
+  const struct Watched* watched = WATCHED;
+  while (watched->call != (int)seen->call) watched++;
+  if (watched->has_descriptor) {
+    snprintf(link, sizeof link, "/proc/%u/fd/%d", seen->thread, (int)seen->args[0]);
+    ssize_t length = readlink(link, path, sizeof path - 1);
+    if (length >= 0) path[length] = 0;
+    if (length >= 0 ? !within_data(path) : errno == ENOENT) return;
+  }
+  record_bypass(watched->kind);
+}
+
+static _Atomic bool is_ready;
+
+// The thread has a descriptor table of its own, so the server can neither close the listener nor
+// pass it on to a child.
+static void* supervise(void* unused) {
+  int listener = kernel(CLOSE_RANGE, 0, ~0U, UNSHARE) == 0 ? install_filter() : -1;
+  // EBUSY: the process has inherited a filter with a listener, normally that of its parent.
+  if (listener < 0 && errno != EBUSY) disk->unwatched = 1;
+  is_ready = true;
+  while (listener >= 0) {
+    struct Notification seen = {0};
+    if (kernel(SYS_ioctl, listener, RECEIVE, &seen) == 0) {
+      inspect(&seen);
+      struct Response response = {.id = seen.id, .flags = CONTINUE};
+      kernel(SYS_ioctl, listener, SEND, &response);
+    } else if (errno != EINTR && errno != ENOENT) {
+      disk->unwatched = 1;
+      break;
+    }
+  }
+  return unused;
+}
+
+static bool has_unknown_ring(void) {
+  bool found = false;
+  DIR* folder = opendir("/proc/self/fd");
+  for (struct dirent* entry; folder && !found && (entry = readdir(folder));) {
+    char target[32] = {0};
+    kernel(SYS_readlinkat, dirfd(folder), entry->d_name, target, sizeof target - 1);
+    found = !strcmp(target, "anon_inode:[io_uring]") && !is_inspected(number_in(entry->d_name));
+  }
+  if (folder) closedir(folder);
+  return found;
+}
+
+// Watch this process and its future children. Only a process that listens does so: a filter
+// outlives exec and its thread does not, so a start script must not install one.
+void watch_direct_calls(void) {
+  static _Atomic bool is_started;
+  if (atomic_exchange(&is_started, true)) return;
+  int before = errno;
+  if (has_unknown_ring()) record_bypass(ASYNCHRONOUS);
+  sigset_t all, blocked;
+  pthread_t thread;
+  sigfillset(&all);
+  sigprocmask(SIG_SETMASK, &all, &blocked);  // the server's signals are not for the new thread
+  bool runs = pthread_create && pthread_create(&thread, NULL, supervise, NULL) == 0;
+  sigprocmask(SIG_SETMASK, &blocked, NULL);
+  if (!runs) disk->unwatched = 1;
+  while (runs && !is_ready) sleep_ns(100000);
+  errno = before;
+}
+#endif

@@ -1,0 +1,167 @@
+"""Whichever call a program uses, a power loss undoes exactly what was not synced, or reports that
+the call bypassed the library."""
+
+from __future__ import annotations
+
+import os
+import random
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.environments.preload import power
+from tests.conftest import require
+from tests.environments.preload.conftest import Bench, Nothing
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
+BEFORE = {"a": b"aaaa", "b": b"bbb"}
+OPENS = ["open", "open-fortified", "openat-fortified", "syscall-openat", "syscall-openat2", "creat"]
+DUPS = ["dup", "dup2", "dup3", "dupfd", "dupfd-cloexec", "syscall-dup", "exec"]
+WRITES = [
+    "write", "writev", "pwrite", "pwritev", "dprintf", "sendfile", "copy_file_range", "splice",
+    "ftruncate", "fallocate", "posix_fallocate", "punch", "syscall-write", "syscall-pwrite",
+    "syscall-pwritev2", "syscall-ftruncate",
+]  # fmt: skip
+SYNCS = ["fsync", "syscall-fdatasync", "syscall-syncfs"]
+NAMES = ["link", "remove", "move-out", "syscall-unlink", "syscall-rename", "syscall-exchange"]
+UNSYNCED = [
+    *(f"{how} write" for how in OPENS),
+    *(f"open {how} write" for how in DUPS),
+    *(f"open {how}" for how in WRITES),
+    *(f"fopen {how}" for how in ("fwrite", "fputs", "fputc", "fprintf")),
+    *NAMES,
+    "freopen fwrite",
+    "open fdopen fputs",
+    "open-append clear-append pwrite",
+    "tmpfile write link-temporary",
+    "open write refused-rename",
+    "open write raw-fsync-elsewhere",
+]
+
+
+@pytest.fixture(scope="module", params=["cc", "musl-gcc"])
+def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
+    require(shutil.which(request.param) is not None, f"{request.param} is missing")
+    path, source = tmp_path_factory.mktemp("calls") / "calls", Path(__file__).with_name("calls.c")
+    flags = ["-O1", "-D_FORTIFY_SOURCE=2", "-D_FILE_OFFSET_BITS=64"]
+    subprocess.run([request.param, *flags, source, "-o", path], check=True)
+    return str(path)
+
+
+def cut_after(
+    bench: Bench, program: str, steps: str
+) -> tuple[dict[str, bytes], dict[str, bytes], str]:
+    """Return the files before and after a power loss, and the reasons of a bypass."""
+    shutil.rmtree(bench.data)
+    bench.data.mkdir()
+    for name, content in BEFORE.items():
+        (bench.data / name).write_bytes(content)
+        os.utime(bench.data / name, (1, 1))  # a write within the same tick would not change it
+    bench.run(program, *steps.split())
+    return bench.files(), bench.cut(), "; ".join(bench.bypassed)
+
+
+def test_a_change_without_a_sync_is_undone(bench: Bench, program: str) -> None:
+    for steps in UNSYNCED:
+        changed, left, bypassed = cut_after(bench, program, f"listen {steps}")
+        assert changed != BEFORE, steps
+        assert (left, bypassed) == (BEFORE, ""), steps
+
+
+def test_random_calls_keep_what_was_synced_last(bench: Bench, program: str) -> None:
+    rng = random.Random(1)
+    for _ in range(12):
+        steps = [rng.choice(OPENS), rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(SYNCS)]
+        synced, left, bypassed = cut_after(bench, program, " ".join(["listen", *steps]))
+        assert (left, bypassed) == (synced, ""), steps
+        steps += [rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(NAMES)]
+        assert cut_after(bench, program, " ".join(["listen", *steps]))[1:] == (synced, ""), steps
+
+
+def test_synced_changes_stay(bench: Bench, program: str) -> None:
+    for steps in (
+        "open-dsync write",
+        "tmpfile write link-temporary fsync",
+        *(f"{how} sync-folder" for how in NAMES),
+    ):
+        changed, left, bypassed = cut_after(bench, program, f"listen {steps}")
+        assert (left, bypassed) == (changed, ""), steps
+
+
+def test_a_stream_that_seeks_back_overwrites(bench: Bench, program: str) -> None:
+    for how in ("fseek", "rewind", "fsetpos"):
+        left = cut_after(bench, program, f"fopen-anew fgetpos fwrite fsync {how} fprintf")[1]
+        assert left["a"] == b"XY", how
+
+
+def test_a_temporary_file_loses_what_it_has_not_synced(bench: Bench, program: str) -> None:
+    for how in ("mkstemp", "mkostemp", "mkstemps", "mkostemps"):
+        found = cut_after(bench, program, f"{how} write rename-temporary sync-folder")
+        assert found[1:] == (BEFORE | {"a": b""}, ""), how
+
+
+BYPASSES = {
+    "listen open-append write raw-fsync": "synced by a direct system call",
+    "listen open-append write fsync write raw-fdatasync": "synced by a direct system call",
+    "listen open-append write raw-fsync-in-child": "synced by a direct system call",
+    "listen open-append raw-open-dsync write": "synced by a direct system call",
+    "listen open write raw-pwrite": "changed a data file by a direct system call",
+    "open write aio_fsync": "asynchronous I/O",
+    "open mmap": "mapped a data file",
+    "raw-open write": "'a' was changed",
+    "raw-open write open-append write": "'a' was changed",
+    "open raw-write": "'a' was changed",
+    "open-append raw-ftruncate": "'a' was truncated",
+    "raw-create write": "'c' was created or renamed",
+    "raw-rename": "'a' was created or renamed",
+    "raw-unlink": "'a' was removed or replaced",
+}
+
+
+def test_after_a_bypass_nothing_is_undone_and_the_reason_is_given(
+    bench: Bench, program: str
+) -> None:
+    for steps, reason in BYPASSES.items():
+        changed, left, bypassed = cut_after(bench, program, steps)
+        assert reason in bypassed, steps
+        assert left == changed, steps
+
+
+def test_io_uring_is_a_bypass_unless_it_only_serves_epoll(bench: Bench, program: str) -> None:
+    if bench.run(program, "ring-epoll_ctl"):
+        pytest.skip("this kernel refuses io_uring")
+    assert cut_after(bench, program, "ring-epoll_ctl listen open write")[1:] == (BEFORE, "")
+    for steps in ("ring-fsync", "raw-ring listen", "listen raw-ring"):
+        assert "io_uring" in cut_after(bench, program, steps)[2], steps
+
+
+def test_a_direct_sync_is_remembered_after_a_power_loss(bench: Bench, program: str) -> None:
+    cut_after(bench, program, "listen open raw-fsync")
+    bench.run(program, "open-append", "write", "raw-fsync")  # before it listens
+    assert bench.cut()["a"] == b"aaaaXY"
+    assert bench.bypassed
+
+
+def test_a_renamed_folder_is_no_bypass(bench: Bench) -> None:
+    (bench.data / "old").mkdir()
+    (bench.data / "old" / "a").write_bytes(b"a")
+    bench.python("os.rename('old/', 'new')\nopen('new/a', 'ab', 0).write(b'lost')")
+    assert (bench.cut(), bench.bypassed) == ({"new/a": b"a"}, ())
+
+
+def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: Bench) -> None:
+    begin = bench.machine.script("begin")
+    bench.python(f"f = open('a', 'ab', 0)\nf.write(b'a')\nos.system({begin!r})\nf.write(b'lost')")
+    assert (bench.cut(), bench.bypassed) == ({"a": b"a"}, ())
+
+
+def test_a_file_that_the_harness_writes_is_no_bypass(bench: Bench) -> None:
+    bench.python("")
+    (bench.data / "password.conf").write_bytes(b"x")
+    data = str(bench.data)
+    listed = subprocess.check_output(["sh", "-c", power.looking(data)], text=True)
+    assert power.loss(data, *power.seen(listed), Nothing()).bypassed
+    assert not power.loss(data, *power.seen(listed), Nothing(), {"password.conf"}).bypassed
