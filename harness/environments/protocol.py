@@ -10,7 +10,7 @@ group `harness.environments`, or given as `module:Class`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
@@ -316,13 +316,27 @@ class CanWipe(CanKill, CanStart, Protocol):
 class CanDamage(CanKill, CanStart, Protocol):
     async def damage(self, process: str, part: float) -> str | None:
         """Flip a bit in the largest file of a dead process, `part` (0 to 1) of the way through its
-        first half, so that whole data follows. Return its name, None if it has no data. Files that
-        it has set aside as damaged do not count."""
+        first half, so that whole data follows. A negative `part` (-1 to 0) counts from the end of
+        the data instead, see `newest_segment` and `damaged_bit`. Return the name of the file, None
+        if the process has no data. Files that it has set aside as damaged do not count."""
         ...
+
+
+TAIL_BYTES = 256  # one to three small records of a log
+
+
+def newest_segment(name: str, names: Iterable[str]) -> str:
+    """Return the last of the `names` that differ from `name` only in their trailing number."""
+    stem = name.rstrip("0123456789")
+    series = [other for other in names if other.rstrip("0123456789") == stem]
+    return max(series, key=lambda other: (len(other), other), default=name)
 
 
 def damaged_bit(size: int, part: float) -> tuple[int, int]:
     """Return the byte of a file of so many bytes, and the bit of it, that `CanDamage` flips."""
+    if part < 0:
+        place, bit = divmod(int(8 * (size + part * min(size, TAIL_BYTES))), 8)
+        return place, 1 << bit
     place = int(size * part / 2)
     return place, 1 << place % 8
 

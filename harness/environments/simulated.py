@@ -20,6 +20,7 @@ from harness.environments.protocol import (
     Grudge,
     ProcessSpec,
     damaged_bit,
+    newest_segment,
 )
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
@@ -160,6 +161,12 @@ class SimulatedEnvironment:
         if found is None:
             return None
         name, size = found
+        if part < 0:
+            sizes = disk.lasting_sizes()
+            name = newest_segment(name, sizes)
+            if name not in sizes:
+                return None
+            size = sizes[name]
         disk.flip(name, *damaged_bit(size, part))
         return name
 

@@ -368,6 +368,14 @@ class _WipedBehind(msgspec.Struct):
         return Told(f"{self.process} restarted with an empty disk", others)
 
 
+class _DamagedBehind(_WipedBehind):
+    file: str
+
+    def told(self) -> Told:
+        others = f"while {self.behind} was behind, and {self.cut_off} was cut off"
+        return Told(f"{self.process} restarted with a flipped bit in its file {self.file}", others)
+
+
 class _Damaged(msgspec.Struct):
     process: str
     file: str
@@ -467,6 +475,7 @@ _DID: Final[Mapping[str, type[Did]]] = {
     "damage": _Damaged, "damage-snapshot": _DamagedSnapshot, "upgrade": _Upgraded,
     "client-pause": _HeldBack, "debug-sleep": _Slept, "config-set": _Set, "move-slots": _Moved,
     "move-and-kill": _MovedAndKilled, "membership": _Left, "ambush": _Ambush,
+    "damage-behind": _DamagedBehind,
     "wipe-behind": _WipedBehind, "garble": _Garbled, "throttle": _Throttled, "half-open": _Silent,
     "stalled-disk": _Stalled, "failing-sync": _Failed, "full-disk": _Failed,
     "unreadable-disk": _Failed, "clock-freeze": _Frozen, "rewrite": _Rewrote, "resync": _Resynced,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 from msgspec import Meta
 
@@ -32,38 +32,44 @@ UNSEEN = re.compile(r"(\S+)(?: is obsolete|: truncated at a torn write|: rewrote
 
 
 class DamageArguments(WipeArguments):
-    """Arguments of `damage`. `place`: which bit, as a part of 2**20 of the data."""
+    """`place`: the bit to flip, as a fraction of the data, in units of 2**-20."""
 
     place: Annotated[int, Meta(ge=0, lt=PLACES)]
 
 
+class Last(TypedDict, total=False):
+    last: bool
+
+
+class LogDamageArguments(DamageArguments, Last):
+    """Arguments of `damage`. `last`: `place` is in the last bytes that were written, which belong
+    to the last records, instead of the first half of the data."""
+
+
 class Damage:
-    """A process of the log is killed and a bit of its data flips; healing restarts it and waits
-    until it is a voting member with whole data."""
+    """A process of the log is killed and a bit of its data flips, half of the time in its last
+    records; healing restarts it and waits until it is a voting member with intact data."""
 
     name = "damage"
     traits = Traits(
         layer=Layer.PROCESSES, disturbs=frozenset({"processes", "disks"}), ends_processes=True
     )
-    takes = DamageArguments
+    takes = LogDamageArguments
 
     def available(self, target: Target, env: Environment) -> str | None:
         return lacking(target, env, environment=DAMAGES, capability=LOG)
 
     def draw(self, chance: DrawContext, system: System[CanDamage, HasLog]) -> Arguments:
         number = chance.rng.randint(1, len(system.azs))
-        return {"number": number, "place": chance.rng.randrange(PLACES)}
+        place = chance.rng.randrange(PLACES)
+        return {"number": number, "place": place, "last": place % 2 == 1}
 
     async def inject(self, system: System[CanDamage, HasLog], arguments: Arguments) -> Damaged:
         process = spare(system, arguments["number"])
         damaged = Damaged(system, process)
         async with rolled_back_on_failure(damaged):
             await damaged.kill()
-            damaged.logs = await LaterLogs.of(system.env)
-            file = await system.env.damage(process, arguments["place"] / PLACES)
-            if file is None:
-                raise Skipped(f"{process} has stored nothing")
-            damaged.did["file"] = file
+            await damaged.flip(arguments["place"], last=arguments.get("last", False))
         return damaged
 
 
@@ -84,16 +90,30 @@ class LaterLogs:
 
 
 class Damaged(Wiped):
-    logs: LaterLogs
+    logs: LaterLogs | None = None
+    _may_be_unsynced = False
+
+    async def flip(self, place: int, *, last: bool) -> None:
+        """Flip a bit in the data of the killed process. Raises `Skipped` if it has none."""
+        env = self._system.env
+        assert isinstance(env, CanDamage)
+        logs = await LaterLogs.of(env)
+        file = await env.damage(self._process, place / PLACES - last)
+        if file is None:
+            raise Skipped(f"{self._process} has stored nothing")
+        self.logs, self.did["file"] = logs, file
+        self._may_be_unsynced = last and not env.simulated
 
     async def heal(self) -> Effect:
         """Restart the process, and check that it reports the damage. The fault had no effect if the
-        bit was in a file that was about to be removed, or may have been in a torn write."""
+        bit was in a file that was about to be removed, or may have been in an unfinished write."""
         effect = await super().heal()
+        if self.logs is None:
+            return effect
         log = (await self.logs.read()).get(self._process, "")
         file = self.did["file"]
         noticed = any(text in log for text in self._system.target.damage)
         noticed = noticed or file.endswith(tuple(NOTICED.findall(log)))
-        if not noticed and file.endswith(tuple(UNSEEN.findall(log))):
+        if not noticed and (self._may_be_unsynced or file.endswith(tuple(UNSEEN.findall(log)))):
             return Effect(effective=False, measured=effect.measured)
         return Effect(effect.effective, {**effect.measured, "noticed": noticed})

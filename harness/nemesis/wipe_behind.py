@@ -51,7 +51,8 @@ class WipeBehind:
         layer=Layer.PROCESSES, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
         stops_everything=True, ends_processes=True,
     )  # fmt: skip
-    takes = WipeBehindArguments
+    takes: type[Any] = WipeBehindArguments
+    _victim: type[Wiped] = Wiped
 
     def available(self, target: Target, env: Environment) -> str | None:
         return lacking(target, env, environment=WIPES, capability=LOG) or lacking(
@@ -77,13 +78,17 @@ class WipeBehind:
             grudge, before = _apart(last, system), await system.network.stats()
         cut = Cut(system, system.hold(grudge), grudge, before, {})
         did = {"process": wiped, "behind": behind, "cut_off": last}
-        outvoted = Outvoted(Wiped(system, wiped), cut, did)
+        outvoted = Outvoted(self._victim(system, wiped), cut, did)
         async with rolled_back_on_failure(outvoted), rolled_back_on_failure(first):
             await outvoted.wiped.kill(drop_held=True)
-            await system.env.wipe(wiped)
+            await self._harm(system, outvoted, arguments)
             await first.heal()  # which applies the other cut
             await system.target.restart(wiped)
         return outvoted
+
+    async def _harm(self, system: System[Any, Any], fault: Outvoted, arguments: Arguments) -> None:
+        """Change the disk of the killed process."""
+        await system.env.wipe(fault.did["process"])
 
 
 def _apart(process: str, system: System[Any, Any]) -> Grudge:

@@ -213,6 +213,15 @@ class SimulatedDisk:
         size, name = max(sizes, default=(0, ""))
         return (name, size) if size else None
 
+    def lasting_sizes(self) -> dict[str, int]:
+        """Return how many bytes of each file are there with or without a power cut, if any are."""
+        return {
+            name: size
+            for name, file in self._files.items()
+            if self._durable_names.get(name) is file
+            and (size := min(len(file.durable), len(file.cached)))
+        }
+
     def flip(self, name: str, position: int, bits: int) -> None:
         """Flip `bits` of one synced byte of a file."""
         file = self._file(name)

@@ -66,7 +66,11 @@ class MemoryDB(OperatorCommands):
     takeover_point = "a replica took over from an earlier primary"
     azs: Sequence[str] = AZS
     alarms: Sequence[str] = ("Traceback (most recent call last)",)
-    damage: Sequence[str] = ("the checksum before", "the store is set aside")
+    damage: Sequence[str] = (
+        "the checksum before",
+        "the store is set aside",
+        "may have acknowledged",
+    )
     broken_invariant = BROKEN
     clock_error_ms = 10
     lag_unit = "entries"

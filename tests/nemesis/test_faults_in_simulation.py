@@ -8,7 +8,9 @@ import pytest
 
 from harness import campaign
 from harness.campaign import Judged
+from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
+from harness.nemesis.damage import PLACES
 from harness.results import Run, plan_run
 from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
@@ -29,6 +31,7 @@ def run(folder: Path, nemesis: str, nodes: int = 3, seed: int = 3, **options: st
     "nemesis",
     [
         "damage",
+        "damage-behind",
         "damage-snapshot",
         "upgrade",
         "pause-and-kill",
@@ -116,13 +119,31 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     assert not healed.what.effective
 
 
-def test_damage_of_the_last_record_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("harness.environments.simulated.damaged_bit", lambda n, _: (n - 1, 1))
+@pytest.mark.parametrize("place", [0, PLACES - 1])
+def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> None:
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, seed=1)
-    flip = PlannedFault(at_s=1, fault="damage", arguments={"number": 1, "place": 5}, until_s=2)
+    arguments = {"number": 1, "place": place, "last": True}
+    flip = PlannedFault(at_s=1, fault="damage", arguments=arguments, until_s=2)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
     judged = campaign.judge(Run(tmp_path / "run"))
     assert judged.results.valid is True, judged.results.why
     ((_, healed),) = judged.recorded.events.faults()
     assert healed.what.effective
     assert healed.what.effect["noticed"]
+
+
+def test_a_negative_part_is_at_the_end_of_the_newest_segment() -> None:
+    names = ["s1-meta", "s1-segment-0-9", "s1-segment-0-10", "s2-segment-0-11"]
+    assert newest_segment("s1-segment-0-9", names) == "s1-segment-0-10"
+    assert damaged_bit(1000, -1) == (1000 - TAIL_BYTES, 1)
+    assert damaged_bit(1 << 30, -1 / PLACES) == ((1 << 30) - 1, 128)
+    assert damaged_bit(10, -1) == (0, 1)
+
+
+def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path) -> None:
+    options = {"lease-ms": "200", "backoff-ms": "350"}
+    spec = Spec(target="memorydb", environment="simulated", nemesis="damage-behind", seed=0,
+                workload="counter", rate=100, interval_s=0.65, time_limit_s=4.5, options=options,
+                bug="damaged-records-forgotten")  # fmt: skip
+    campaign.execute(spec, Run(tmp_path / "run"))
+    assert campaign.judge(Run(tmp_path / "run")).results.valid is False

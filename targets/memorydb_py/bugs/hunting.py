@@ -96,6 +96,7 @@ HUNTING = Hunting(
               paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0}),
         Trial(nemesis="partition-azs,power-all"),
         Trial(nemesis="damage", workloads=REGISTER),
+        Trial(nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
         # What is tolerated does not stop the shard for long.
         Trial(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
         Trial(nemesis="partition-az", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
