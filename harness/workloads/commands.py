@@ -314,7 +314,12 @@ class CommandsWorkload:
             key = pick(rng, self._model.keys_of(write))
         look = self._drawer.look(known, key, time_ms)
         change = self._drawer.change(known, key, time_ms)
-        return draw_watched(rng, key, look, change, write, soon=soon)
+        drawn = draw_watched(rng, key, look, change, write, soon=soon)
+        if len(set(self._model.keys_of(drawn[2]))) > 1:
+            # The model gives both commands one moment, but WATCH guards only one key: others may
+            # see the first command's effect on the other keys before EXEC. A read fits that moment.
+            drawn[3] = ["TYPE", key]
+        return drawn
 
     def asked(self, group: int, f: str, words: list[Any]) -> list[Any]:
         """Return what an invocation asks: with the time, where it has an effect."""

@@ -81,6 +81,17 @@ def test_the_same_engine_without_a_lie_is_explained(honest: list[Op]) -> None:
     assert not unexplained(honest, "redis 7.0")
 
 
+def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
+    honest: list[Op],
+) -> None:
+    """Otherwise a client can see the first command's effect on an unwatched key before EXEC, and a
+    correct server is not linearizable against a model that executes both at once."""
+    watched = [op.value[1][0] for op in honest if op.f == "watched"]
+    several = [words for words in watched if len(set(CommandModel().keys_of(words))) > 1]
+    assert several
+    assert all(inside == ["TYPE", key] for _, key, _, inside in several)
+
+
 def test_commands_that_had_few_effects_are_drawn_until_they_have_more(honest: list[Op]) -> None:
     """In 2,500 operations, a sixth of a run's: without it XACK and others had none."""
     found = effects_of(recorded(honest), CommandModel())
