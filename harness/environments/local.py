@@ -132,7 +132,7 @@ class LocalEnvironment(RealTime, Preloading):
         return self._running.tail(process, lines)
 
     async def logs(self) -> dict[str, str | None]:
-        return {process: self._running.log(process) for process in self._running.names()}
+        return await self._running.logs()
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         pid = await self._running.kill(process)

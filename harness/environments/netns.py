@@ -172,7 +172,7 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
         return self._running.tail(process, lines)
 
     async def logs(self) -> dict[str, str | None]:
-        return {process: self._running.log(process) for process in self._running.names()}
+        return await self._running.logs()
 
     async def stop(self) -> None:
         await self._running.stop_all()

@@ -117,9 +117,7 @@ class Processes:
         """Start a process. `prefix`: the command before its own. Raises `EnvironmentFailed`."""
         if not spec.argv:
             raise EnvironmentFailed(f"{spec.name} can't run as a real process")
-        earlier = self._running.get(spec.name)
-        if earlier is not None and earlier.watcher is not None and self.state(spec.name) == "dead":
-            await asyncio.shield(earlier.watcher)  # records the exit before the log grows
+        await self._await_record(spec.name)  # before the log grows
         marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
         logs.mkdir(parents=True, exist_ok=True)
@@ -166,6 +164,12 @@ class Processes:
         await _kill(running.tree)
         running.gone = True
 
+    async def _await_record(self, process: str) -> None:
+        """If a process is dead, wait until its exit is recorded and its descendants are gone."""
+        running = self._running.get(process)
+        if running is not None and running.watcher is not None and self.state(process) == "dead":
+            await asyncio.shield(running.watcher)
+
     def _exit(self, running: _Running, code: int, *, expected: bool) -> Exit:
         name = running.spec.name
         log = self.log(name)
@@ -176,6 +180,12 @@ class Processes:
 
     def tail(self, process: str, lines: int) -> str:
         return tail(self.log(process) or "", lines)
+
+    async def logs(self) -> dict[str, str | None]:
+        """Return all logs, once all exits so far are recorded."""
+        for process in self.names():
+            await self._await_record(process)
+        return {process: self.log(process) for process in self.names()}
 
     def log(self, process: str) -> str | None:
         """Return what a process has logged; None if its file is gone, or was cut short."""

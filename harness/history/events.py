@@ -9,7 +9,7 @@ of a history.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -82,12 +82,40 @@ class Ended(msgspec.Struct, frozen=True):
 
 
 class ProcessEnded(msgspec.Struct, frozen=True, kw_only=True):
-    """A process exited unexpectedly. `what`: a description. `code`: its exit code, if known."""
+    """A process exited unexpectedly. `what`: a description. `code`: its exit code, if known. `at`:
+    the time of the exit in ns, which earlier releases did not record."""
 
     NAME: ClassVar[str] = "exit"
     process: str
     what: str
     code: int | None = None
+    at: int | None = None
+
+
+CrashKind = Literal["assertion", "signal", "data"]
+
+
+class Crashed(msgspec.Struct, frozen=True, kw_only=True):
+    """A process, or one of its descendants, crashed.
+
+    Attributes:
+        kind: It failed an assertion, got a fatal signal, or refused to load its own data.
+        cause: The same text for equal crashes, without pids, times or addresses.
+        quote: The line of its log that shows the crash, if there is one.
+        fatal: The crash ended the process, at `until`. Otherwise only the log shows it, and it
+            happened between `after` and `until`.
+        after: The previous exit of the process, in ns; None if this was its first start.
+        until: The next exit of the process, in ns; None if it ran until the end.
+    """
+
+    NAME: ClassVar[str] = "crash"
+    process: str
+    kind: CrashKind
+    cause: str
+    quote: str = ""
+    fatal: bool = False
+    after: int | None = None
+    until: int | None = None
 
 
 class Alarm(msgspec.Struct, frozen=True, kw_only=True):
@@ -344,6 +372,7 @@ Noted = (
     | FinalBegan
     | Ended
     | ProcessEnded
+    | Crashed
     | Alarm
     | InvariantBroken
     | LogRead
@@ -374,6 +403,7 @@ _NOTED: dict[str, type[Noted]] = {
         FinalBegan,
         Ended,
         ProcessEnded,
+        Crashed,
         Alarm,
         InvariantBroken,
         LogRead,

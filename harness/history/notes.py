@@ -7,6 +7,7 @@ from harness.history.events import (
     Alarm,
     BugHit,
     Compared,
+    Crashed,
     Digests,
     Doubt,
     Ended,
@@ -62,6 +63,8 @@ def _of_processes(what: Noted) -> str:
     match what:
         case ProcessEnded() | InvariantBroken():
             return f"{what.process}: {what.what}"
+        case Crashed():
+            return f"{what.process} crashed: {what.quote or what.cause}"
         case Alarm():
             return f"{what.process} {what.what}"
         case Evicted():

@@ -21,6 +21,7 @@ from harness.environments.protocol import (
     Environment,
 )
 from harness.errors import EnvironmentFailed
+from harness.history.crash_reports import signal_of
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.kill import KILLS
@@ -167,7 +168,7 @@ class Failing:
         await env.state(self._process)  # some environments notice ends by this
         for i, exit in enumerate(env.exits):
             its = exit.process == self._process and exit.time >= self._began
-            if its and not exit.expected and exit.code >= 0:
+            if its and not exit.expected and exit.code_known and signal_of(exit.code) is None:
                 env.exits[i], self._ended = replace(exit, expected=True), True
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from harness.errors import EnvironmentFailed
-from harness.history.events import Alarm, BugHit, Doubt, Ended, ProcessEnded
+from harness.history.events import Alarm, BugHit, Crashed, Doubt, Ended, ProcessEnded
 from harness.running.context import RunContext
+from harness.running.crashes import exits_and_crashes
 from harness.running.invariants import broken_in
 from harness.targets import HasAudit, HasBugs
 from harness.workloads.values import Values
@@ -24,16 +25,13 @@ async def audit(run: RunContext) -> None:
 
 
 async def look_for_crashes(run: RunContext) -> None:
-    """Note processes that ended by themselves, alarms in their output, and the end of the run."""
+    """Record unexpected exits, crashes, alarms in the logs, and the end of the run."""
     logs = await _logs(run)  # which notices more ends of processes
     target, bug = run.target, run.spec.bug
     if bug is not None and isinstance(target, HasBugs):
         run.note(BugHit(bug=bug, hits=target.bug_hits(logs)))
-    for exit in run.env.exits:
-        if not exit.expected:
-            output = await _last_line(run, exit.process)
-            what = f"ended by itself with code {exit.code}" + (f": {output}" if output else "")
-            run.note(ProcessEnded(process=exit.process, code=exit.code, what=what))
+    for event in await exits_and_crashes(run, logs):
+        run.note(event)
     for broken in broken_in(target, logs):
         run.note(broken)
     for helper in await run.env.helpers_ended():
@@ -49,17 +47,18 @@ async def look_for_crashes(run: RunContext) -> None:
     run.note(Ended())
 
 
+async def has_crashed(run: RunContext) -> bool:
+    """Return whether a process has crashed so far."""
+    try:
+        events = await exits_and_crashes(run, await run.env.logs())
+    except EnvironmentFailed:
+        return False
+    return any(isinstance(event, Crashed) for event in events)
+
+
 async def _logs(run: RunContext) -> Mapping[str, str | None]:
     try:
         return await run.env.logs()
     except EnvironmentFailed as e:
         run.note(Doubt(what=f"the logs can't be read: {e}"))
         return {}
-
-
-async def _last_line(run: RunContext, process: str) -> str:
-    """Return what a process printed last; nothing if its machine can't be reached."""
-    try:
-        return (await run.env.log_tail(process, 1))[:200]
-    except EnvironmentFailed:
-        return ""

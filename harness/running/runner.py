@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import Doubt
 from harness.history.record import RunRecord
 from harness.results import Run
 from harness.running.assembly import Parts
-from harness.running.auditing import look_for_crashes
+from harness.running.auditing import has_crashed, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.events import Listener
 from harness.running.invariants import EndedByInvariant
@@ -45,10 +47,25 @@ class Runner:
     async def execute(self) -> None:
         """Execute the run; raises `HarnessError`. In any case, stop everything that was started."""
         async with self._context.undo:
+            failure = None
             with EndedByInvariant(self._context) as run:
-                for phase in self._phases:
-                    await phase(self._context)
-            if run.broken:
+                failure = await self._run_phases()
+            if run.broken or failure is not None:
                 begin_recording(self._context)
                 self._context.recorder.interrupt(self._context.now())
+                if failure is not None:
+                    self._context.note(Doubt(what=f"the run was aborted: {failure}"))
                 await look_for_crashes(self._context)
+
+    async def _run_phases(self) -> str | None:
+        """Run all phases. If one fails after a server has crashed, return the error instead of
+        raising it: the crash is a finding, and the run needs a verdict."""
+        try:
+            for phase in self._phases:
+                await phase(self._context)
+        except (EnvironmentFailed, UsageError) as e:
+            opened = self._context.folder.test.exists()  # written once the environment is open
+            if not opened or not await has_crashed(self._context):
+                raise
+            return str(e)[:300]
+        return None

@@ -1,0 +1,235 @@
+"""Recognizes crashes by the log and the exit code of one start of a process.
+
+A crash is a failed assertion, a fatal signal, or a refusal to load the process' own data. Some log
+lines prove a crash even if the started process lives on, as when a forked child crashes or a
+wrapper restarts its server. Others count only if the process then exited with an error.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from harness.history.events import Crashed, CrashKind
+
+MAX_QUOTE_CHARS: Final = 200
+MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values
+MAX_CRASHES: Final = 5  # distinct causes for one start
+LAST_LINES: Final = 3  # that may explain the exit of a server whose messages are not known
+# Linux' numbers, and that of SIGBUS on this machine.
+FATAL_SIGNALS: Final = {
+    4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", 11: "SIGSEGV", signal.SIGBUS: "SIGBUS",
+}  # fmt: skip
+_TERMINATING: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM)
+_SHELL_NAMES: Final = {
+    "Illegal instruction": 4, "Aborted": 6, "Bus error": 7, "Floating point exception": 8,
+    "Segmentation fault": 11,
+}  # fmt: skip
+
+# The prefix of Redis and Valkey (pid, role, time, level), or of the simulator (time, process).
+_PREFIX: Final = re.compile(r"^(?:\d+:(?P<role>[A-Z]) [^#*]{10,40}? [-.*#] |\d+\.\d{9} \S+#\d+ )")
+_ASSERTION: Final = re.compile(
+    r"^==> (?P<redis>\S+:\d+ '.*' is not true)"
+    r"|^Guru Meditation: .* #(?P<panic>\S+:\d+)$"
+    r"|^(?:\S.*?: )?(?P<libc>\S+:\d+: .*: Assertion [`'‘].*['’] failed)\.$"
+    r"|^(?P<bsd>Assertion failed: .*, file \S+, line \d+)\.$"
+    r"|^F\d{4,8} [\d:.]+ +\w+ (?P<glog>\S+:\d+\] Check failed: .*)"
+    r"|^(?P<postgres>TRAP: (?:failed Assert|FailedAssertion)\(.*Line: \d+)"
+    r"|^[ |]*(?P<python>AssertionError)(?::|$)"
+)
+_PYTHON_FRAME: Final = re.compile(r'File "(.+)", line (\d+)')
+_SIGNAL: Final = re.compile(r"^\S+ \S+ crashed by signal: (\d+)(?:, si_code: (-?\d+))?")
+_FUNCTION: Final = re.compile(r"\(([\w.]+)\+0x[0-9a-f]+\) ?\[")
+# A parent reports the signal that killed its child: Redis, PostgreSQL, or a shell.
+_CHILD_SIGNAL: Final = re.compile(
+    r"(?:^Background .*|process \(PID \d+\) was) terminated by signal (\d+)"
+    rf"|^(?:\S+: line \d+: +\d+ )?({'|'.join(_SHELL_NAMES)})(?:$| +\(core dumped\)|  )"
+)
+# Programs can survive these, so they count only before an exit.
+_PANIC: Final = re.compile(
+    r"^panic: |^fatal error: |^thread '.*'.* panicked at |\bPANIC\b|\bjava\.lang\.AssertionError\b"
+    r"|^SUMMARY: \w+Sanitizer: |(?i:\bassert(?:ion)?\b.*\bfail(?:ed|ure)\b)"
+)
+_REFUSAL: Final = re.compile(
+    r"Fatal error: the truncated file is not the last file|Fatal error loading the DB"
+    r"|(?:Bad file format|Unknown command '.*'|Error) reading the append only file"
+    r"|FATAL AOF MANIFEST FILE ERROR|AOF loading aborted|The append log file .* doesn't exist"
+    r"|Wrong RDB checksum|Short read or OOM loading DB|Internal error in RDB reading"
+    r"|corrupted cluster config file"
+)
+_ANY_REFUSAL: Final = re.compile(
+    r"(?i)\bcorrupt|\b(?:bad|wrong|invalid) checksum|\b(?:checksum|crc) (?:mismatch|error)"
+    r"|\b(?:can't|cannot|could not|failed to|unable to) (?:load|recover|replay|restore)\b"
+    r".*\b(?:data|database|db|log|wal|journal|snapshot|checkpoint|state)\b"
+)
+_REPORT_END: Final = "BUG REPORT END"
+_READY: Final = "ready to accept connections"
+# The machine or the user's settings explain these refusals, so the data may be intact.
+_NOT_THE_DATA: Final = re.compile(
+    r"(?i)address already in use|no space left|too many open files|permission denied"
+    r"|cannot allocate memory|input/output error|can't handle RDB format version"
+    r"|'aof-load-truncated' configuration option to yes"
+)
+# A server that aborts because the machine lacks memory, or its port is taken, has no bug.
+_RESOURCES: Final = re.compile(r"(?i)out of memory|std::bad_alloc|address (?:already )?in use")
+_RESOURCE_LINES: Final = 5  # before the line of a crash
+_VARIABLE: Final = re.compile(
+    r"(?P<keep>\b[\w-]+\.(?:c|cc|cpp|h|hpp|go|rs|py|java|zig):\d+|(?<=[Ll]ine)[: ]+\d+)"
+    r"|0x[0-9a-fA-F]+|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|\d+"
+)
+_TIMESTAMP: Final = re.compile(r"\[?\d{4}[-/]\d\d[-/]\d\d[T ][\d:.,]+(?:Z| ?[-+][\d:]+| UTC)?\]? *")
+_DIRECTORY: Final = re.compile(r"(?<![\w/])(?:[\w.-]*/)(?:[^\s/'\"]+/)*(?=[\w.])")
+
+
+def signal_of(code: int) -> int | None:
+    """Return the signal that an exit code stands for; a shell reports signal n as 128 + n."""
+    return -code if code < 0 else code - 128 if code > 128 else None
+
+
+def fatal_signal(code: int | None) -> str | None:
+    """Return the name of the signal of an exit code, if it is one that indicates a crash."""
+    return None if code is None else FATAL_SIGNALS.get(signal_of(code) or 0)
+
+
+def normalized(line: str) -> str:
+    """Return a log line without what differs between equal crashes: times, directories, pids,
+    addresses and other numbers. Positions in source files stay."""
+    line = _DIRECTORY.sub("", _TIMESTAMP.sub("", line))
+    line = _VARIABLE.sub(lambda found: found["keep"] or "N", line)
+    return " ".join(line.split())[:MAX_QUOTE_CHARS]
+
+
+def find_crashes(
+    process: str,
+    log: Sequence[str],
+    *,
+    code: int | None = None,
+    exited: bool = False,
+    restarted: bool = False,
+    damage: Sequence[str] = (),
+) -> list[Crashed]:
+    """Return the crashes of one start of a process; the one that ended the process is last.
+
+    Args:
+        log: The lines of that start.
+        code: Its exit code, if it has exited and the code is known.
+        exited: It exited unexpectedly.
+        restarted: It is not the first start, so the data that it loads is its own.
+        damage: Texts by which the target reports damaged data.
+    """
+    heads = [_PREFIX.match(line) for line in log]
+    lines = [
+        line[head.end() if head else 0 :][:MAX_LINE_CHARS].rstrip()
+        for line, head in zip(log, heads, strict=True)
+    ]
+    reports = list(_reports(lines)) or list(_child_signals(lines))
+    own = [r for r in reports if (head := heads[r[0]]) is None or head["role"] != "C"]
+    name = fatal_signal(code)
+    failed = exited and (code is None or signal_of(code) not in _TERMINATING)
+    last = own[-1] if own and (failed or name) else None
+    if last is not None and last[1] == "signal" and not last[2].startswith(name or ""):
+        last = None
+    aborted = name == "SIGABRT" or (failed and code != 0 and name is None)
+    if aborted and (last is None or last[2] == "SIGABRT"):  # a panic is the better cause
+        panic = _panic(lines[: None if last is None else last[0]], heads)
+        reports = [r for r in reports if panic is None or r is not last]
+        last = panic or last
+    if last is None and name is not None:
+        last = len(lines), "signal", name
+    if last is None and failed and code != 0 and restarted:
+        last = _refusal(lines, damage)
+    others = {r[2]: r for r in reports if last is None or r[2] != last[2]}
+    return [
+        Crashed(
+            process=process, kind=kind, cause=cause, fatal=report is last,
+            quote=" ".join(" ".join(lines[at : at + 1]).split())[:MAX_QUOTE_CHARS],
+        )
+        for report in [*others.values(), *([last] if last else [])][-MAX_CRASHES:]
+        for at, kind, cause in [report]
+        if not _lacks_resources(lines, at, cause)
+    ]  # fmt: skip
+
+
+_Report = tuple[int, CrashKind, str]  # the index of its line, its kind, and its cause
+
+
+def _reports(lines: Sequence[str]) -> Iterator[_Report]:
+    """Yield the assertions and signals that processes have logged about themselves."""
+    in_report = False  # an abort, or a second signal, within one report is the same crash
+    for at, line in enumerate(lines):
+        if _REPORT_END in line or _READY in line.lower():
+            in_report = False
+        elif found := _ASSERTION.match(line):
+            in_report = True
+            yield at, "assertion", _assertion(found, lines[:at])
+        elif (found := _SIGNAL.match(line)) and int(found[1]) in FATAL_SIGNALS and not in_report:
+            in_report = True
+            yield at, "signal", FATAL_SIGNALS[int(found[1])] + _place(found, lines[at : at + 12])
+
+
+def _assertion(found: re.Match[str], before: Sequence[str]) -> str:
+    if found["python"]:
+        frame = next(filter(None, map(_PYTHON_FRAME.search, reversed(before))), None)
+        place = f" at {frame[1].rpartition('/')[2]}:{frame[2]}" if frame else ""
+        return f"AssertionError{place}"
+    if found["panic"]:  # its message may name keys
+        return f"panic at {found['panic'].rpartition('/')[2]}"
+    text = found[found.lastgroup or 0]
+    # Numbers in the source text of a condition are constant; glog also prints the values.
+    return normalized(text) if found["glog"] else _DIRECTORY.sub("", text)[:MAX_QUOTE_CHARS]
+
+
+def _place(found: re.Match[str], report: Sequence[str]) -> str:
+    """Return ` in f`, the function in which the CPU raised a signal. A signal that a process has
+    sent (si_code <= 0) arrives at a random place."""
+    if found[2] is not None and int(found[2]) <= 0:
+        return ""
+    after = next((report[i + 1] for i, line in enumerate(report[:-1]) if line == "EIP:"), "")
+    function = _FUNCTION.search(after)
+    return f" in {function[1]}" if function else ""
+
+
+def _child_signals(lines: Sequence[str]) -> Iterator[_Report]:
+    for at, line in enumerate(lines):
+        if found := _CHILD_SIGNAL.search(line):
+            number = int(found[1]) if found[1] else _SHELL_NAMES[found[2]]
+            if number in FATAL_SIGNALS:
+                yield at, "signal", FATAL_SIGNALS[number]
+
+
+def _panic(lines: Sequence[str], heads: Sequence[re.Match[str] | None]) -> _Report | None:
+    """Return the panic with which a log ends. A stack trace may follow it, but not the timestamped
+    lines or the ready message of a server that went on. `heads`: the prefixes of the lines."""
+    stamped = 0
+    for at in reversed(range(len(lines))):
+        if _PANIC.search(lines[at]):
+            if any("[signal SIGSEGV" in line for line in lines[at : at + 2]):
+                return at, "signal", f"SIGSEGV: {normalized(lines[at])}"
+            return at, "assertion", normalized(lines[at])
+        stamped += bool(heads[at] or _TIMESTAMP.match(lines[at]))
+        if stamped > LAST_LINES or _READY in lines[at].lower() or _REPORT_END in lines[at]:
+            break
+    return None
+
+
+def _refusal(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
+    """Return the refusal to load data with which a start ended before the server was ready."""
+    if any(_READY in line.lower() or _NOT_THE_DATA.search(line) for line in lines):
+        return None
+    written = [at for at, line in enumerate(lines) if line]
+    known = [at for at in written if _REFUSAL.search(lines[at])]
+    known += [
+        at
+        for at in written[-LAST_LINES:]
+        if _ANY_REFUSAL.search(lines[at]) or any(text in lines[at] for text in damage)
+    ]
+    if not known:
+        return None
+    return known[0], "data", normalized(re.split(r"[:.]\s+make a backup", lines[known[0]])[0])
+
+
+def _lacks_resources(lines: Sequence[str], at: int, cause: str) -> bool:
+    deliberate = not cause.startswith(("SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"))
+    return deliberate and any(map(_RESOURCES.search, lines[max(0, at - _RESOURCE_LINES) : at + 1]))

@@ -1,0 +1,70 @@
+"""Turns the exits and logs of a run's processes into events of its history."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from harness.environments.processes import tail
+from harness.environments.protocol import Exit
+from harness.errors import EnvironmentFailed
+from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
+from harness.history.events import Crashed, ProcessEnded
+from harness.running.context import RunContext
+
+
+async def exits_and_crashes(
+    run: RunContext, logs: Mapping[str, str | None]
+) -> list[ProcessEnded | Crashed]:
+    """Return the unexpected exits and the crashes of all processes."""
+    exits = list(run.env.exits)
+    events: list[ProcessEnded | Crashed] = []
+    for process in dict.fromkeys([*(each.process for each in exits), *sorted(logs)]):
+        its = [each for each in exits if each.process == process]
+        lines = (logs.get(process) or "").split("\n")
+        ends = [each.log_lines for each in its]
+        if ends and ends[-1] is None and await _is_dead(run, process):
+            ends[-1] = len(lines)
+        events += _of_process(run, process, its, _split(lines, ends))
+    return events
+
+
+async def _is_dead(run: RunContext, process: str) -> bool:
+    try:
+        return await run.env.state(process) == "dead"
+    except EnvironmentFailed:
+        return False
+
+
+def _split(lines: Sequence[str], ends: Sequence[int | None]) -> list[Sequence[str]]:
+    """Return the log of each start, and last the lines after the last exit. A start whose end is
+    not known gets no lines, so that its exit is never explained by a line of a later start."""
+    parts, begin = [], 0
+    for end in ends:
+        parts.append(lines[begin : end or 0])
+        begin = max(begin, end or 0)
+    return [*parts, lines[begin:]]
+
+
+def _of_process(
+    run: RunContext, process: str, exits: Sequence[Exit], logs: Sequence[Sequence[str]]
+) -> Iterator[ProcessEnded | Crashed]:
+    after = None
+    for exit, log in zip([*exits, None], logs, strict=True):
+        code = exit.code if exit is not None and exit.code_known else None
+        until = None if exit is None else max(0, run.since_begin(exit.time))
+        unexpected = exit is not None and not exit.expected
+        crashes = find_crashes(
+            process, log, code=code, exited=unexpected, restarted=after is not None,
+            damage=run.target.damage,
+        )  # fmt: skip
+        if unexpected:
+            quote = next((each.quote for each in crashes if each.fatal), "")
+            quote = quote or tail("\n".join(log), 1)[:MAX_QUOTE_CHARS]
+            what = "ended by itself" + ("" if code is None else f" with code {code}")
+            what += f": {quote}" if quote else ""
+            yield ProcessEnded(process=process, code=code, what=what, at=until)
+        for crash in crashes:
+            yield replace(crash, after=after, until=until)
+        after = until

@@ -1,0 +1,108 @@
+"""Crashes are recognized by logs and exit codes, and equal crashes get equal causes."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.history.crash_reports import find_crashes
+
+# `{p}` is the prefix of a line of Redis, `{c}` that of its child; the others vary between runs.
+READY = "{p} Ready to accept connections"
+REPORT = "=== REDIS BUG REPORT START: Cut & paste starting from here ==="
+END = "=== REDIS BUG REPORT END. Make sure to include from START to END. ===\nSuspect RAM error?"
+SEGV = (
+    f"{REPORT}\n{{p}} Redis 7.0.15 crashed by signal: 11, si_code: 1\n"
+    "{p} Accessing address: {address}\nEIP:\n{dir}/redis-server *:{n}(dictFind+0x26f)[{address}]"
+)
+ASSERTION = f"{REPORT}\n{{p}} === ASSERTION FAILED ===\n{{p}} ==> t_set.c:12 'len > 0' is not true"
+ASSERTED = "t_set.c:12 'len > 0' is not true"
+ABORT = "{p} valkey 9.1.2 crashed by signal: 6, si_code: -6"
+TRUNCATED = "Fatal error: the truncated file is not the last file"
+PORT = "{p} Could not create server TCP listening socket *:{n}: bind: Address already in use"
+
+# The log, the exit code (None: it still runs), and each crash: kind, cause, whether it was fatal.
+CASES = [
+    ("", -11, [("signal", "SIGSEGV", True)]),
+    ("", -7, [("signal", "SIGBUS", True)]),
+    ("", 132, [("signal", "SIGILL", True)]),
+    ("Floating point exception", 136, [("signal", "SIGFPE", True)]),
+    ("", 134, [("signal", "SIGABRT", True)]),
+    (f"{SEGV}\n{END}", -11, [("signal", "SIGSEGV in dictFind", True)]),
+    (f"{SEGV}\n{END}\nSegmentation fault", 139, [("signal", "SIGSEGV in dictFind", True)]),
+    (f"{SEGV}\n{END}", 0, [("signal", "SIGSEGV in dictFind", True)]),  # a wrapper ignores it
+    (SEGV, -9, [("signal", "SIGSEGV in dictFind", False)]),  # killed during its report
+    (SEGV.replace("si_code: 1", "si_code: 0"), -11, [("signal", "SIGSEGV", True)]),
+    (f"{SEGV}\n{END}\n{READY}", None, [("signal", "SIGSEGV in dictFind", False)]),
+    (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTED, True)]),
+    (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTED, True)]),  # as before Redis 6.2
+    (f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
+     -11, [("assertion", ASSERTED, False), ("signal", "SIGSEGV", True)]),
+    ("{p} Background AOF rewrite terminated by signal 11", None, [("signal", "SIGSEGV", False)]),
+    ("{p} Guru Meditation: Unknown type of key{n} #rdb.c:510", -6,
+     [("assertion", "panic at rdb.c:510", True)]),
+    (f"db: {{dir}}/raft.c:42: apply: Assertion `i == 1' failed.\n{ABORT}", -6,
+     [("assertion", "raft.c:42: apply: Assertion `i == 1' failed", True)]),
+    (f"{{p}} REDIS RAFT PANIC at index {{n}}\n{ABORT}", -6,
+     [("assertion", "REDIS RAFT PANIC at index N", True)]),
+    ("panic: tocommit({n}) is out of range\n\ngoroutine {n} [running]:", 2,
+     [("assertion", "panic: tocommit(N) is out of range", True)]),
+    ("thread 'main' panicked at src/log.rs:7:9:", 101,
+     [("assertion", "thread 'main' panicked at log.rs:7:N:", True)]),
+    ('Traceback (most recent call last):\n  File "{dir}/node.py", line 7, in f\n'
+     "AssertionError: {n}", 1, [("assertion", "AssertionError at node.py:7", True)]),
+    ("{time} [{n}] LOG:  server process (PID {n}) was terminated by signal 11: Segmentation fault",
+     None, [("signal", "SIGSEGV", False)]),
+    (f"{{p}} {TRUNCATED}", 1, [("data", TRUNCATED, True)]),
+    ("{p} Bad file format reading the append only file a.{n}.incr.aof: make a backup of it", 1,
+     [("data", "Bad file format reading the append only file a.N.incr.aof", True)]),
+    ("{time} checksum mismatch in {dir}/{n}.wal at {address}", 1,
+     [("data", "checksum mismatch in N.wal at N", True)]),
+    # None of these proves a crash.
+    *((READY, code, []) for code in (-9, -15, 137, 143, 0, 1, 255, None)),
+    ("{p} Background saving terminated by signal 9", None, []),
+    (PORT, 1, []),
+    ("panic: listen tcp :{n}: bind: address already in use", 2, []),
+    (f"{{p}} {TRUNCATED}", -9, []),
+    (f"{{p}} Wrong RDB checksum\n{READY}", 1, []),
+    ("{p} Can't handle RDB format version 12\n{p} Fatal error loading the DB: Invalid", 1, []),
+    ("{p} Fatal error loading the DB: Too many open files. Exiting.", 1, []),
+    ("{p} Out Of Memory allocating {n} bytes!\n{p} Guru Meditation: OUT OF MEMORY #a.c:1", -6, []),
+    ("thread 'worker' panicked at src/log.rs:7:9:", None, []),
+    ("panic: recovered\n" + "{time} serving\n" * 9, 1, []),
+    ('{p} client->argv[1] = "Redis 7 crashed by signal: 11"', None, []),
+    ("Traceback (most recent call last):\nTimeoutError", 1, []),
+]  # fmt: skip
+
+
+def filled(template: str, rng: random.Random) -> list[str]:
+    clock = ":".join(f"{rng.randrange(24):02}" for _ in range(3)) + f".{rng.randrange(1000):03}"
+    stamp = f"{rng.randint(1, 28):02} Dec 2026 {clock} #"
+    return template.format(
+        p=f"{rng.randrange(99999)}:{rng.choice('MS')} {stamp}",
+        c=f"{rng.randrange(99999)}:C {stamp}",
+        n=rng.randrange(10**6),
+        address=hex(rng.getrandbits(48)),
+        dir="/" + "/".join(rng.sample(["tmp", "run-a", "data", "x.y", "n1"], 3)),
+        time=f"2026-12-{rng.randint(1, 28):02} {clock} UTC",
+    ).split("\n")
+
+
+@pytest.mark.parametrize(("template", "code", "expected"), CASES)
+def test_the_cause_does_not_depend_on_pids_times_addresses_or_folders(
+    template: str, code: int | None, expected: list[tuple[str, str, bool]]
+) -> None:
+    for seed in range(20):
+        log = filled(template, random.Random(seed))
+        found = find_crashes("n1", log, code=code, exited=code is not None, restarted=True)
+        assert [(each.kind, each.cause, each.fatal) for each in found] == expected, log
+        assert all(any(each.quote in " ".join(line.split()) for line in log) for each in found)
+
+
+def test_the_first_start_has_no_data_of_its_own() -> None:
+    assert not find_crashes("n1", [TRUNCATED], code=1, exited=True)
+
+
+def test_a_fatal_signal_counts_even_if_the_exit_was_expected() -> None:
+    assert [each.cause for each in find_crashes("n1", [], code=139)] == ["SIGSEGV"]
