@@ -24,7 +24,7 @@ from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.checker import check_columns
 from harness.checkers.linearizability.outcome import Budget, budget_of
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.checkers.witness import witnesses
+from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
 from harness.formats import columns_file, format_of
 from harness.formats.scanned import Events, Scanned, scan
@@ -230,7 +230,7 @@ def _verdict(subject: Subject) -> Verdict:
     model = subject.how.model
     with limited(subject.how.seconds, subject.bytes) as meter:
         verdict = check_model(subject, model, meter)
-    unseen = subject.how.initial is None and "never written" in verdict.why
+    unseen = subject.how.initial is None and has_unwritten_value(verdict.evidence)
     if unseen and not subject.has_rows and (is_weak(model) or named.takes_initial(model)):
         verdict.why += "; if objects begin with it, give it as --initial"
     return verdict

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from harness.checkers.budget import Spent, limited
 from harness.checkers.consistency import MODELS
@@ -20,6 +20,7 @@ from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.observed import Repeated
 from harness.checkers.named import takes_initial
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.checkers.witness import has_unwritten_value
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
 from harness.registry import load, names
@@ -29,7 +30,7 @@ ALL: Final = "all"
 SECONDS: Final = 30.0  # for a file, unless they are given
 STRICT: Final = "strict-serializable"
 TRIED_MAX: Final = 1_000  # operations by which a model is found not to fit
-WITNESSES: Final = ("witnesses", "contradicted_by")  # of the strongest model, in the evidence
+WITNESSES: Final = ("witnesses", "contradicted_by", "violation")  # of the strongest model
 BEST_FIRST: Final[Sequence[Valid]] = (True, UNKNOWN, False)
 Verdicts = dict[str, Verdict]
 
@@ -114,7 +115,8 @@ class _Fitting:
 
         def judge(model: str) -> Verdict:
             its = sessions.judge(model)
-            return Verdict(valid=its.valid, why=its.why)
+            named = its.diagnosis.as_json() if its.diagnosis else {}
+            return Verdict(valid=its.valid, why=its.why, evidence=named)
 
         return self._weaker(MODELS, implied, judge, explained=explained)
 
@@ -136,7 +138,8 @@ class _Fitting:
         def of_level(level: str) -> Verdict:
             its = judge.judge(level)
             why = f"{its.called}: {its.why}" if its.name else its.why
-            shown = {"contradicted_by": list(its.operations)}
+            shown: dict[str, Any] = {"contradicted_by": list(its.operations)}
+            shown |= its.diagnosis.as_json() if its.valid is False else {}
             return Verdict(valid=its.valid, why=why, evidence=shown)
 
         return self._weaker(known, levels.implied, of_level, explained=False)
@@ -212,7 +215,7 @@ def _summary(found: Verdicts, holds: Sequence[str], operations: int, *, given: b
     why = f"{'1 model fits' if len(found) == 1 else f'{len(found)} models fit'}; {told}"
     if open_:
         why += f"; not decided: {', '.join(open_)}"
-    if "never written" in first.why and not given:
+    if has_unwritten_value(first.evidence) and not given:
         why += "; if objects begin with what was never written, give it as --initial"
     if first.valid is not True:
         evidence |= {k: v for k, v in first.evidence.items() if k in WITNESSES}

@@ -20,6 +20,9 @@ from typing import Any
 
 import msgspec
 
+from harness.violations import TYPES
+from harness.violations.wording import render, subject
+
 
 class Edge(msgspec.Struct, frozen=True, kw_only=True):
     """Why one operation precedes another: both as texts, and a clause. `operations`: both, by their
@@ -57,12 +60,36 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     states: Sequence[str] = ()
 
 
+class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The type of violation that a witness shows. The fields that `claims.findings.Finding` has too
+    mean the same here.
+
+    Attributes:
+        was_read: `first` read the missing value, and did not write it.
+        may_be_lost: No later operation returned the missing value.
+    """
+
+    id: str
+    keys: Sequence[Any] = ()
+    value: Any = None
+    first: int | None = None
+    wrong: int | None = None
+    was_read: bool = False
+    may_be_lost: bool = False
+    heading: str = ""
+    summary: str = ""
+
+    def as_json(self) -> dict[str, Any]:
+        return {"violation": msgspec.to_builtins(self, enc_hook=str)}
+
+
 class Witness(msgspec.Struct, frozen=True, kw_only=True):
     """Operations that contradict each other, by their invocations.
 
     `shown`: the same as `picture.draw` takes them, if the checker tells them. `words`: a line for
     each. `key`: that they are on. `minimal`: whether none can be left out. `later`: whether earlier
-    operations are left out, as the initial state does not matter.
+    operations are left out, as the initial state does not matter. `diagnosis`: None in runs of
+    earlier releases.
     """
 
     operations: Sequence[int]
@@ -74,6 +101,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     key: Hashable = None
     minimal: bool = True
     later: bool = False
+    diagnosis: Diagnosis | None = None
 
     def as_json(self) -> dict[str, Any]:
         """Return a witness with operations that are shown, as it stands in evidence."""
@@ -86,6 +114,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
             "prefixes": [msgspec.structs.asdict(order) for order in self.orders],
             "cycle": [edge.as_json() for edge in self.edges],
             "operations": self.shown,
+            **(self.diagnosis.as_json() if self.diagnosis else {}),
         }
 
 
@@ -93,7 +122,8 @@ def as_evidence(witness: Witness) -> dict[str, Any]:
     """Return a witness that names its operations only, as evidence. Those that show them are listed
     as `witnesses`."""
     steps = [edge.as_json() for edge in witness.edges]
-    return ({"cycle": steps} if steps else {}) | {"contradicted_by": list(witness.operations)}
+    found = ({"cycle": steps} if steps else {}) | {"contradicted_by": list(witness.operations)}
+    return found | (witness.diagnosis.as_json() if witness.diagnosis else {})
 
 
 def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
@@ -110,13 +140,36 @@ def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
             key=its.get("key"),
             minimal=its.get("minimal", True),
             later=its.get("whatever_came_before", False),
+            diagnosis=_diagnosis(its),
         )
         for its in evidence.get("witnesses", ())
     ]
     if "contradicted_by" in evidence:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
-        found.append(Witness(operations=evidence["contradicted_by"], edges=edges))
+        operations = evidence["contradicted_by"]
+        found.append(Witness(operations=operations, edges=edges, diagnosis=_diagnosis(evidence)))
     return found
+
+
+def _diagnosis(stored: Mapping[str, Any]) -> Diagnosis | None:
+    return msgspec.convert(stored["violation"], Diagnosis) if "violation" in stored else None
+
+
+def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
+    """Return whether the first witness is a read of a value that nobody wrote."""
+    first = _diagnosis(next(iter(evidence.get("witnesses", ())), evidence))
+    return first is not None and first.id in ("value-never-written", "thin-air")
+
+
+def diagnosis_of_anomaly(name: str, keys: Sequence[Any], cycle: int = 0) -> Diagnosis:
+    """Return the diagnosis of an anomaly of transactions. `name`: with its common name, if it has
+    one, after a comma. `cycle`: how many transactions form a cycle, if they do."""
+    id = "dependency-cycle" if cycle else name.partition(",")[0]
+    if id not in TYPES:
+        return Diagnosis(id=id or "no-serial-order", keys=keys)
+    fields = {"on": subject("key", keys), "anomaly": name, "size": cycle}
+    heading, summary = render(TYPES[id].heading, fields), render(TYPES[id].summary, fields)
+    return Diagnosis(id=id, keys=keys, heading=heading, summary=summary)
 
 
 def holds(evidence: Mapping[str, Any]) -> Sequence[str]:

@@ -12,6 +12,7 @@ from harness.history.sentences import counted
 from harness.hunt.shrink import Small, shrink
 from harness.printing import echo
 from harness.results import find_run, plan_run
+from harness.violations import type_of
 
 
 @click.command(name="shrink", cls=Command)
@@ -27,7 +28,7 @@ def command(run: Path, results_dir: Path) -> int:
     folder = plan_run(results_dir, f"{found.read_record().spec.directory_name}-shrunk")
     with LiveLine() as line:
         done = shrink(found, folder, line)
-    kind = "" if done.kind == done.claim else f": {done.kind}"
+    kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
     echo(f"{done.trials} trials in which the claim {done.claim} had to fail{kind}")
     echo(f"  before  {_described(done.before)}")
     echo(f"  after   {_described(done.after)}")

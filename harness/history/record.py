@@ -121,7 +121,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     loses its data when its processes end, if faults end them. `compares`: whether the run compares
     what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
     would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
-    replace a primary sooner."""
+    replace a primary sooner. `suggested_options`: for each of these sentences and for `volatile`,
+    the values of `--option` that it suggests; None in runs of earlier releases."""
 
     format: int = FORMAT
     spec: Spec
@@ -143,6 +144,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     found: Found | None = None
     clients_began: str = ""
     sooner: str = ""
+    suggested_options: dict[str, dict[str, str]] | None = None
 
     @property
     def whole_plan(self) -> Plan:
@@ -223,13 +225,37 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
     failovers: list[Change] | None = None
 
 
+class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A violation that made a run invalid.
+
+    Attributes:
+        claim: The check that found it.
+        id: Its type, which is stable; see `harness.violations`.
+        kind: The text by which earlier releases named that type.
+        cause: Distinguishes violations of one type that have different causes, such as crashes.
+        operations: The counterexample, by the indices of the invocations in the history.
+        start_ns: When the counterexample starts; None if the check records no time.
+    """
+
+    claim: str
+    id: str
+    kind: str
+    cause: str = ""
+    keys: list[Any] = []
+    nodes: list[str] = []
+    operations: list[int] = []
+    start_ns: int | None = None
+    end_ns: int | None = None
+    sentence: str
+
+
 class Results(msgspec.Struct, kw_only=True):
     """The content of results.json. `valid`: the worst of the judged claims. `expect`: the verdict
     that the spec expects. `bug_hits`: how often the deliberate bug of the run had an effect in the
     target's code, at least; None without a bug, or if that is not known. `by_settings`: the
     violation may be that the target's settings let killed processes lose data. `tested`: None if no
     run was judged, or by an earlier release. `headline`: the result in a short sentence; None from
-    earlier releases."""
+    earlier releases. `violations`: the most severe first; a check lists only some of many."""
 
     valid: Valid
     why: str
@@ -240,6 +266,7 @@ class Results(msgspec.Struct, kw_only=True):
     by_settings: bool = False
     tested: Scope | None = None
     headline: str | None = None
+    violations: list[ViolationRecord] = []
 
     @property
     def exit_code(self) -> int:

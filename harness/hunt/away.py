@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness import campaign
 from harness.errors import UsageError
-from harness.hunt.one import Outcome, run_one, told
+from harness.hunt.one import Outcome, Signature, run_one, told
 from harness.hunt.shrink import shrink
 from harness.results import Run
 from harness.spec import Spec
@@ -40,7 +40,7 @@ def run(spec: Spec) -> tuple[Outcome, bytes]:
         return outcome, packed(Path(outcome.folder)) if kept else b""
 
 
-def smaller(files: bytes, group: tuple[str, str]) -> bytes | None:
+def smaller(files: bytes, group: Signature) -> bytes | None:
     """Return the files of a smaller run that shows what a run shows, given the files of that; None
     if there is none."""
     with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
@@ -50,5 +50,5 @@ def smaller(files: bytes, group: tuple[str, str]) -> bytes | None:
             shrink(found, small)
         except UsageError:  # as where the violation does not occur again
             return None
-        shows = told(campaign.judged_before(small)).violations
-        return packed(small.path) if group in shows else None
+        shows = told(campaign.judged_before(small)).signatures
+        return packed(small.path) if any(map(group.includes, shows)) else None

@@ -123,9 +123,9 @@ class Hunt:
         before = recall(folder / RUNS, Ended)
         for ended in before:
             self._count(ended)
-        tried = {(group.claim, group.kind): group.shrunk for group in found.groups}
+        tried = {group.folder: group.shrunk for group in found.groups}
         for group in self._groups:
-            group.shrunk = group.shrunk or tried.get((group.claim, group.kind))
+            group.shrunk = group.shrunk or tried.get(group.folder)
         self._done = {ended.number for ended in before}
         self._earlier_s, self._began = self._found.spent_s, time.monotonic()
 
@@ -174,7 +174,7 @@ class Hunt:
         asked = self._found.asked
         if asked.shrinks and asked.simulated and group.shrunk is None:
             files = away.packed(self._groups.found(group))
-            what = group.claim, group.kind
+            what = self._groups.signature(group)
             self._running[workers.executor.submit(alone, away.smaller, files, what)] = group
 
     def _shrunk(self, group: Group, future: Future[bytes | None]) -> None:

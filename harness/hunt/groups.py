@@ -1,4 +1,4 @@
-"""The failures of a hunt, grouped by the claim and the kind of the first violation of each.
+"""The failures of a hunt, grouped by the claim, the id and the cause of their first violation.
 
 Each group has a folder. The run that showed it first is in `found`, and what is left of it when it
 was shrunk in `shrunk`: ordinary runs with their reports. A regression test repeats both, and
@@ -8,7 +8,6 @@ was shrunk in `shrunk`: ordinary runs with their reports. A regression test repe
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import shutil
 import textwrap
@@ -20,22 +19,26 @@ import msgspec
 from harness import campaign
 from harness.campaign import Judged
 from harness.hunt.away import unpack
-from harness.hunt.one import Outcome, told
+from harness.hunt.one import Outcome, Signature, told
 from harness.hunt.shrink import PLAN
 from harness.results import Run, write_whole
+from harness.violations import type_of
+from harness.violations.table import slug
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
 CRASHED = "crashed"  # a folder beside those of the groups
 
 
 class Group(msgspec.Struct, kw_only=True):
-    """Failures that violate the same. `folder`: below that of the hunt. `headline`, `command`: of
-    the run that shows it best, the shrunk one if there is one. `number`: of the run that showed it
-    first, counted from 0, and `spent_s`: the time that the hunt had taken then. `shrunk`: None as
-    long as nobody has tried."""
+    """Failures with the same `Signature`. `folder`: below that of the hunt. `headline`, `command`:
+    of the run that shows it best, the shrunk one if there is one. `number`: of the run that showed
+    it first, counted from 0, and `spent_s`: the time that the hunt had taken then. `shrunk`: None
+    as long as nobody has tried."""
 
     claim: str
+    id: str = ""
     kind: str
+    cause: str = ""
     folder: str
     headline: str
     command: str
@@ -46,7 +49,9 @@ class Group(msgspec.Struct, kw_only=True):
 
     @property
     def what(self) -> str:
-        return self.claim if self.kind == self.claim else f"{self.claim}: {self.kind}"
+        type = type_of(self.kind, self.id)
+        parts = [self.claim, "" if type.id == self.claim else type.many, self.cause]
+        return ": ".join(filter(None, parts))
 
 
 class Groups:
@@ -54,7 +59,7 @@ class Groups:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._groups: dict[tuple[str, str], Group] = {}
+        self._groups: dict[Signature, Group] = {}
 
     def __iter__(self) -> Iterator[Group]:
         """Yield the groups, in the order in which they were found."""
@@ -66,15 +71,19 @@ class Groups:
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> Group | None:
         """Count a failure; return its group if that is new. `files`: of the run; there are none if
         they were kept before."""
-        claim, kind = outcome.violations[0]
-        group = self._groups.get((claim, kind))
+        its = outcome.signature
+        # Two groups of c9740fa9 may have one id today: each keeps the runs of its own kind.
+        fitting = [each for each in self._groups if each.includes(its) and (its.id or each == its)]
+        best = min(fitting, key=lambda each: each.kind != its.kind, default=None)
+        group = None if best is None else self._groups[best]
         new = group is None
         if group is None:
             group = Group(
-                claim=claim, kind=kind, folder=self._name(claim, kind), headline=outcome.headline,
-                command=outcome.spec.command(), number=number, spent_s=round(spent_s, 1),
+                claim=its.claim, id=its.type.id, kind=its.kind, cause=its.cause,
+                folder=self._name(its), headline=outcome.headline, command=outcome.spec.command(),
+                number=number, spent_s=round(spent_s, 1),
             )  # fmt: skip
-            self._groups[claim, kind] = group
+            self._groups[its] = group
             if files:
                 self._keep(group, files, FOUND)
             elif self._run(group, SHRUNK).report.exists():
@@ -89,6 +98,10 @@ class Groups:
     def keep_crashed(self, seed: int, files: bytes) -> None:
         """Keep a run that is in no group, but in which a process ended by itself."""
         self._unpack(files, Run(self._folder / CRASHED / str(seed)))
+
+    def signature(self, group: Group) -> Signature:
+        """Return the signature of the run that showed a group first."""
+        return next(its for its, each in self._groups.items() if each is group)
 
     def found(self, group: Group) -> Path:
         """Return the folder of the run that showed a group first."""
@@ -107,10 +120,10 @@ class Groups:
     def _run(self, group: Group, which: str) -> Run:
         return Run(self._folder / group.folder / which)
 
-    def _name(self, claim: str, kind: str) -> str:
-        """Return the name of the folder of a new group."""
-        text = claim if kind == claim else f"{claim} {kind}"
-        name = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[:80]
+    def _name(self, its: Signature) -> str:
+        """Return the name of the folder of a new group. A hunt that is resumed must derive the
+        names that it has used, so the groups of c9740fa9 are still named by their kind."""
+        name = slug(" ".join(dict.fromkeys([its.claim, its.id or its.kind, its.cause])))[:80]
         taken = {group.folder for group in self}
         return next(n for n in (name, *(f"{name}-{i}" for i in range(2, 1000))) if n not in taken)
 

@@ -18,8 +18,29 @@ from harness.results import Run
 from harness.spec import Spec
 from harness.targets import hunting_of
 from harness.verdicts import UNKNOWN, Valid
+from harness.violations import ViolationType, type_of
 
 PASSWORD = "HARNESS_PASSWORD"  # of the servers, in the environment: no specification has it
+
+
+class Signature(msgspec.Struct, frozen=True, kw_only=True):
+    """What the failures of one group have in common; see `ViolationRecord`. Hunts of c9740fa9
+    recorded no `id`, so their groups are identified by `kind`."""
+
+    claim: str
+    id: str = ""
+    kind: str
+    cause: str = ""
+
+    def includes(self, other: Signature) -> bool:
+        """Return whether a failure belongs to the group that this signature started."""
+        if not self.id and (self.claim, self.kind) == (other.claim, other.kind):
+            return True
+        return (self.claim, self.type.id, self.cause) == (other.claim, other.type.id, other.cause)
+
+    @property
+    def type(self) -> ViolationType:
+        return type_of(self.kind, self.id)
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,7 +48,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     those of claims that the target breaks by design. `reached`: points, see `harness.points`.
     `cpu_s`: of the run and its judgement. `folder`: that of its files. `error`: what ended the run
     without a verdict. `bug_hits`: how often the deliberate bug had an effect, None without one.
-    `crashed`: a process ended by itself."""
+    `crashed`: a process ended by itself. `signatures`: the `violations` with their ids."""
 
     spec: Spec
     verdict: Valid
@@ -39,6 +60,13 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     bug_hits: int | None = None
     crashed: bool = False
+    signatures: list[Signature] = []
+
+    @property
+    def signature(self) -> Signature:
+        """That of the most severe violation; there must be one."""
+        claim, kind = self.violations[0]
+        return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
 
 
 def run_one(spec: Spec, folder: Path) -> Outcome:
@@ -70,11 +98,13 @@ def told(judged: Judged) -> Outcome:
         if not hunting.breaks(each.claim, faults, record.spec.options)
     ]
     worst = results.claims[found[0].claim].headline if found else None
+    signatures = (Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found)
     return Outcome(
         spec=record.spec,
         verdict=results.valid,
         headline=worst or results.headline or results.why,
         violations=list(dict.fromkeys((each.claim, each.kind) for each in found)),
+        signatures=list(dict.fromkeys(signatures)),
         folder=str(judged.run.path),
         bug_hits=results.bug_hits,
         crashed=bool(judged.recorded.events.of(ProcessEnded)),

@@ -37,10 +37,11 @@ class Small(msgspec.Struct, frozen=True):
 
 
 class Shrunk(msgspec.Struct, frozen=True, kw_only=True):
-    """The result: the claim that had to fail, and the `kind` of its violation; what there was and
-    what remains, the number of trials, and the verdict on the run that remains."""
+    """The result: the claim that had to fail, and the `id` and `kind` of its violation; what there
+    was and what remains, the number of trials, and the verdict on the run that remains."""
 
     claim: str
+    id: str = ""
     kind: str = ""
     before: Small
     after: Small
@@ -79,7 +80,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> Shrunk:
     final = judged.recorded.final_index
     drawn = [p for p in judged.recorded.pairs if final is None or p.invoke.index < final]
     return Shrunk(
-        claim=wanted.claim, kind=wanted.kind, before=_small(whole, len(drawn)),
+        claim=wanted.claim, id=wanted.id, kind=wanted.kind, before=_small(whole, len(drawn)),
         after=_small(part, len(part.operations or ())), trials=trials.count, results=results,
     )  # fmt: skip
 

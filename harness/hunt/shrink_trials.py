@@ -58,12 +58,12 @@ def proving(judged: Judged) -> list[Violation]:
 
 
 class Trials:
-    """Runs parts of a run, and looks for a violation of a claim, of the same kind. Each part is run
+    """Runs parts of a run, and looks for a violation of a claim, of the same type. Each part is run
     once. `by_design`: the violation may be one that the target has by design."""
 
     def __init__(self, wanted: Violation, say: Notify, *, by_design: bool = False) -> None:
         self.count = 0
-        self._claim, self._kind = wanted.claim, wanted.kind
+        self._wanted = wanted.claim, wanted.id, wanted.cause
         self._by_design = by_design
         self._say = say
         self._folder = Path(tempfile.mkdtemp(prefix="harness-shrink-"))
@@ -103,7 +103,7 @@ class Trials:
             shutil.rmtree(folder.path, ignore_errors=True)
         found = violations(judged.results, judged.recorded) if self._by_design else proving(judged)
         for each in found:
-            if (each.claim, each.kind) == (self._claim, self._kind):
+            if (each.claim, each.id, each.cause) == self._wanted:
                 return ranked(judged, each)
         return None
 

@@ -1,8 +1,8 @@
 """What happened to the database between the operations of a violation, in a clause.
 
-It is named because it came in between: the history shows the order, and no more. Another node that
-became the primary explains what is lost better than a node that ended, and that better than a cut
-link.
+A fault or a promotion is named only if the counterexample spans it. The history shows that order in
+time, and no more. A promotion explains a loss better than a node that was killed, and that better
+than a partition.
 """
 
 from __future__ import annotations
@@ -39,19 +39,28 @@ class Cause(NamedTuple):
 
 
 def cause(
-    recorded: Recorded, begin: int, end: int, node: str | None, by: str | None, *,
-    timed: bool = False,
+    recorded: Recorded, begin: int, end: int, node: str | None = None, by: str | None = None, *,
+    timed: bool = False, span: tuple[int, int] | None = None,
 ) -> Cause | None:  # fmt: skip
-    """Return what happened between two times, in ns; None if it was nothing. `node`: the one that
-    had acknowledged what is missing later; `by`: the one that showed it. `timed`: the violation is
-    about time."""
-    if not timed and node is not None and (found := _promotion(recorded, begin, end, node, by)):
+    """Return what happened between two times, in ns; None if it was nothing.
+
+    `node`: the node that had acknowledged what is missing later. `by`: the node that showed it, as
+    the primary. `timed`: the violation is about time. `span`: the start and the end of the whole
+    counterexample, if the two times are only a part of it.
+    """
+    span = span or (begin, end)
+    if (
+        not timed
+        and node is not None
+        and (found := _promotion(recorded, begin, end, node, by, span))
+    ):
         return found
     stood = [
         (began, healed)
         for began, healed in recorded.events.faults()
         if began.happened and began.ended is not None and began.ended <= end
         if began.what.fault != "ambush" or "node" in began.what.did  # else it struck nobody
+        if healed is None or healed.what.effective
         if began.time >= begin or (_lasts(began.what.fault) and _stood(healed, begin))
     ]
     kinds = [CLOCKS] if timed else []
@@ -71,29 +80,35 @@ def was_ended(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     )
 
 
-def _promotion(recorded: Recorded, begin: int, end: int, node: str, by: str | None) -> Cause | None:
-    """Return that another node became the primary, perhaps before the first of them noticed."""
+def _promotion(
+    recorded: Recorded, begin: int, end: int, node: str, by: str | None, span: tuple[int, int]
+) -> Cause | None:
+    """Return that another node became the primary within the span of a counterexample."""
     promotions = Promotions(recorded)
-    # Of a node that never was the primary, nobody took the place.
-    found = promotions.instead(node, begin) if promotions.term(node, begin) else None
+
+    def replaced(old: str | None) -> tuple[int, str] | None:
+        """Return the promotion after which a former primary still answered at `begin`."""
+        if old is None or not promotions.term(old, begin):
+            return None
+        found = promotions.instead(old, begin)
+        return found if found is not None and found[0] >= span[0] else None
+
+    found = replaced(node)
     if found is None:
         begun = [
             (since, new)
             for since, new in promotions.between(node, begin, end)
             if new != node or since > begin + SEEN_LATE_NS  # else it was the primary already
+            # The harness sees a promotion late, but a reply of the new primary proves it.
+            if since <= span[1] or new == by
         ]
         if len(begun) > 1:  # nobody knows which of them it was
             times = f"{len(begun)} failovers or restarts"
             return Cause(f"after {times} of the primary", begun[0][0])
-        found = begun[0] if begun else None
-    if found is None and by not in (None, node) and promotions.term(by, begin):
-        found = promotions.instead(by, begin)  # it had been replaced, and answers all the same
-        return None if found is None else Cause(f"after {found[1]} was promoted", found[0])
-    if found is None or found[1] == node:  # it was back after a fault, which says more
-        return None
-    if found[0] > end and found[1] != by:  # clients notice it late, but not that late
-        return None
-    return Cause(f"after {found[1]} was promoted", found[0])
+        if begun and begun[0][1] == node:  # it was back after a fault, which says more
+            return None
+        found = begun[0] if begun else replaced(by)
+    return None if found is None else Cause(f"after {found[1]} was promoted", found[0])
 
 
 def _nearest(stood: Sequence[Stood], begin: int, node: str | None) -> Stood:
@@ -121,6 +136,6 @@ def _told(
     began: Event[FaultBegan], healed: Event[FaultEnded] | None, begin: int, end: int
 ) -> Cause:
     fault = began.what.fault
-    stood = healed is None or began.time < begin < healed.time or healed.time > end
+    stood = healed is None or began.time < begin or healed.time > end
     way = "while" if stood and _lasts(fault) else "after"
     return Cause(f"{way} {did(fault, began.what.did).what}", began.time)

@@ -3,58 +3,68 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
-from harness.checkers.claims.findings import counted
 from harness.history.record import Results, Verdict
-from harness.judging.kinds import rank
-from harness.judging.violations import RANKS
+from harness.violations import RANKS, TYPES, ViolationType, type_of
 
 MOST: Final = 3  # sentences
 UNCOUNTED: Final = "How many answers are wrong is not counted"
 OF_DRIVERS: Final = frozenset({"driver", "callers"})  # claims about what is between them
-LOST: Final = " lost"  # of several claims that count what is lost, one is told
 KINDS: Final = 2  # of violations that are counted
+
+
+class _Count(NamedTuple):
+    """`of_losses`: the sentence counts lost writes, which several claims may do."""
+
+    sentence: str
+    of_losses: bool = False
 
 
 def extent(results: Results) -> list[str]:
     """Return the extent of what is wrong in sentences, the worst first; none of a valid run."""
     if results.valid is not False:
         return []
-    told, away = [*dict.fromkeys(_told(results))], [*_away(results)]
-    if not told and (not away or any(rank(name) != "time" for name in _broken(results))):
-        told = [UNCOUNTED]
+    told, away = [*dict.fromkeys(_told(results))], [*map(_Count, _away(results))]
+    if not told and (not away or any(type_of(name).rank != "time" for name in _broken(results))):
+        told = [_Count(UNCOUNTED)]
     first, *others = [*told, *away]
-    return [first, *(each for each in others if not (LOST in first and LOST in each))][:MOST]
+    kept = [first, *(each for each in others if not (first.of_losses and each.of_losses))]
+    return [each.sentence for each in kept[:MOST]]
 
 
 def _broken(results: Results) -> dict[str, Verdict]:
     return {n: each for n, each in results.claims.items() if each.judged and each.valid is False}
 
 
-def _told(results: Results) -> Iterator[str]:
+def _told(results: Results) -> Iterator[_Count]:
     loss = results.claims.get("loss")
     lost = loss is not None and loss.valid is False
     if loss is not None and lost:
-        yield _capital(loss.why)
+        yield _Count(_capital(loss.why), of_losses=True)
     broken = _broken(results)
     if broken.keys() <= OF_DRIVERS:
-        yield "The driver broke a promise; the database kept its own"
+        yield _Count("The driver broke a promise; the database kept its own")
     for claim in sorted(broken.values(), key=_worst):
         if not lost or "lost" not in claim.evidence:  # else it counts the same
             yield from _counted(claim)
     waited = results.claims.get("waited")
     if waited is not None and waited.valid is True:
-        yield f"Yet WAIT kept its promise: {waited.why}"
+        yield _Count(f"Yet WAIT kept its promise: {waited.why}")
 
 
 def _worst(claim: Verdict) -> int:
     """Return how bad the worst that a claim counts is; 0 is the worst."""
-    return min(map(_bad, claim.evidence.get("violations", ())), default=len(RANKS))
+    return min((RANKS.index(type.rank) for type, _ in _by_type(claim)), default=len(RANKS))
 
 
-def _bad(kind: str) -> int:
-    return RANKS.index(rank(kind))
+def _by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
+    """Return how many violations of each type a claim found. Earlier releases counted by kind."""
+    if "violations_by_id" not in claim.evidence:
+        return [(type_of(kind), n) for kind, n in claim.evidence.get("violations", {}).items()]
+    kinds = {each["id"]: each["kind"] for each in claim.evidence["findings"]}
+    counts = claim.evidence["violations_by_id"]
+    return [(type_of(kinds.get(id, ""), id), count) for id, count in counts.items()]
 
 
 def _away(results: Results) -> Iterator[str]:
@@ -65,28 +75,28 @@ def _away(results: Results) -> Iterator[str]:
         yield f"For up to {longest:.1f} s nothing succeeded"
 
 
-def _counted(claim: Verdict) -> Iterator[str]:
+def _counted(claim: Verdict) -> Iterator[_Count]:
     evidence = claim.evidence
     if evidence.get("lost") and evidence.get("acknowledged"):
-        yield f"{evidence['lost']} of {evidence['acknowledged']} acknowledged writes are lost"
+        lost, total = evidence["lost"], evidence["acknowledged"]
+        yield _Count(f"{lost} of {total} acknowledged writes are lost", of_losses=True)
         return
     if evidence.get("terms"):
         lost = sum(term["writes"] for term in evidence["terms"])
-        yield counted(lost, "acknowledged writes are lost")
+        yield _Count(TYPES["application-write-lost"].counted(lost), of_losses=True)
         return
     if evidence.get("missing"):  # of counters
-        total = evidence["acknowledged"]
-        least = evidence["missing"]
-        yield f"The last sums lack at least {least} of the {total} that were acknowledged"
-    found = evidence.get("violations", {})
-    kinds = sorted(found.items(), key=lambda its: (_bad(its[0]), -its[1]))
-    for kind, count in kinds[:KINDS]:
-        yield counted(count, kind)
+        least, total = evidence["missing"], evidence["acknowledged"]
+        yield _Count(f"The last sums lack at least {least} of the {total} that were acknowledged")
+    found = sorted(_by_type(claim), key=lambda its: (RANKS.index(its[0].rank), -its[1]))
+    for type, count in found[:KINDS]:
+        yield _Count(type.counted(count), of_losses=type.rank == "lost")
     if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:  # of routes, the first ones
-        yield f"At least {counted(len(evidence['wrong']), 'replies were wrong')}"
+        count = len(evidence["wrong"])
+        yield _Count(f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong")
     if evidence.get("invalid_keys") and evidence.get("keys", 0) > 1:
         wrong, keys = evidence["invalid_keys"], evidence["keys"]
-        yield f"{wrong} of {keys} keys have answers that contradict each other"
+        yield _Count(f"{wrong} of {keys} keys have answers that contradict each other")
 
 
 def _capital(sentence: str) -> str:

@@ -9,32 +9,40 @@ from harness.models.base import ANY, INCONSISTENT, KEEP, unknown_operation
 
 class Text:
     """A string with `put s`, `append s` and `get`, where None is the empty string. Initially
-    empty, or `initial`."""
+    empty, or `initial`. A number counts as its digits, as a table does not distinguish the two."""
 
     recurs = True
 
     def __init__(self, initial: str = "") -> None:
-        self._initial = initial
+        self._initial = _text(initial)
 
     def init(self) -> str:
         return self._initial
 
     def step(self, state: str, f: str, value: Any, known: bool) -> Any:
         if f == "put":
-            return value
+            return _text(value)
         if f == "append":
-            return state + value
+            return state + _text(value)
         if f == "get":
-            return state if not known or (value or "") == state else INCONSISTENT
+            return state if not known or _text(value) == state else INCONSISTENT
         raise unknown_operation("text", f, "get, put and append")
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         if f == "get":
-            return (value or "" if known else ANY), KEEP
-        return (ANY, value) if f == "put" else None
+            return (_text(value) if known else ANY), KEEP
+        return (ANY, _text(value)) if f == "put" else None
 
     def appended(self, f: str, value: Any) -> Any:
-        return value if f == "append" else ""
+        return _text(value) if f == "append" else ""
 
     def reaches(self, state: str, later: str) -> bool:
         return later.startswith(state)
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, str):
+        return value
+    if isinstance(value, tuple):
+        raise ValueError("model text supports strings and numbers, not lists or maps")
+    return "" if value is None else str(value)

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Iterator
-from typing import Final
 
 import msgspec
 
 from harness.history.record import Results, RunRecord
+from harness.suggestions import options_of
 from harness.verdicts import UNKNOWN
-
-_MORE_ON_WAIT: Final = ", see --workload wait"  # which a run of that workload need not be told
-_OF_TIME: Final = frozenset({"availability", "performance", "recovers"})
-_OPTION: Final = re.compile(r"--option ([\w-]+=[\w.-]+)")
+from harness.violations import type_of
 
 
 class Advice(msgspec.Struct, kw_only=True):
@@ -56,7 +52,7 @@ def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
 
 def _was_only_away(results: Results) -> bool:
     broken = {name for name, its in results.claims.items() if its.judged and its.valid is False}
-    return "availability" in broken and broken <= _OF_TIME
+    return "availability" in broken and all(type_of(name).rank == "time" for name in broken)
 
 
 def _outage(record: RunRecord) -> Iterator[Advice]:
@@ -71,18 +67,24 @@ def _settings(record: RunRecord, results: Results) -> Iterator[Advice]:
     anything."""
     if record.volatile is not None and results.by_settings:
         yield Advice(text=f"{record.volatile}.", command=_with_options(record, record.volatile))
-    for text in sorted(record.remedies, key=lambda each: bool(_OPTION.search(each))):
-        if record.spec.workload == "wait":
-            text = text.replace(_MORE_ON_WAIT, ": what all of them have survives a failover")
+    if results.violations and all(each.claim == "crashes" for each in results.violations):
+        return  # the settings for durability are no remedy for a crash
+    for text in sorted(record.remedies, key=lambda each: bool(_options(record, each))):
         yield Advice(text=text, command=_with_options(record, text))
 
 
-def _with_options(record: RunRecord, text: str) -> str:
-    """Return the command with the options that a text names; empty if it names none."""
-    options, command = _OPTION.findall(text), record.command
-    for each in options:  # in place of the value that the run had
-        command = re.sub(rf" --option {each.partition('=')[0]}=[\w.-]+(?= |$)", "", command)
-    return " ".join([command, *(f"--option {each}" for each in options)]) if options else ""
+def _options(record: RunRecord, sentence: str) -> dict[str, str]:
+    stored = record.suggested_options
+    return options_of(sentence) if stored is None else stored.get(sentence, {})
+
+
+def _with_options(record: RunRecord, sentence: str) -> str:
+    """Return the command with the options that a sentence suggests; empty if there are none."""
+    options = _options(record, sentence)
+    if not options:
+        return ""
+    spec = record.spec
+    return msgspec.structs.replace(spec, options={**spec.options, **options}).command()
 
 
 def _smaller(record: RunRecord) -> Iterator[Advice]:

@@ -114,7 +114,8 @@ def _has_result(its: Mapping[str, Any]) -> bool:
 
 
 def _result(its: Mapping[str, Any], index: int) -> str:
-    return action_text(Entry(its["f"], freeze(its["value"]), its["outcome"] == "ok", index, OPEN))
+    entry = Entry(its["f"], freeze(its["value"]), its["outcome"] == "ok", index, OPEN)
+    return str(its.get("did") or action_text(entry))  # a checker words it in its model's terms
 
 
 def reads(its: Mapping[str, Any]) -> bool:

@@ -22,7 +22,8 @@ from harness.history.operations import Op
 from harness.history.record import Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.judging.extent import extent
-from harness.judging.headline import moment, with_headlines
+from harness.judging.headline import with_headlines
+from harness.judging.moment import moment
 from harness.report import earlier, happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis
@@ -36,7 +37,8 @@ from harness.report.timeline import Timeline, timeline
 from harness.verdicts import WORDS
 
 SHOWN_ELSEWHERE = ("witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
-                   "lost_writes", "others", "windows")  # fmt: skip
+                   "lost_writes", "others", "windows", "others_by_id", "violations_by_id",
+                   "violation")  # fmt: skip
 
 
 class ClaimRow(msgspec.Struct, kw_only=True):

@@ -17,8 +17,8 @@ from harness.history.moments import are_real
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.sights import Sights
-from harness.judging.violations import Violation, violations, wrong_one
+from harness.judging.loss_window import LossWindow
+from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report import cycle, picture
 from harness.report.bars import Operation, is_transaction, operation
@@ -74,11 +74,12 @@ class Explained(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Alike(msgspec.Struct, frozen=True, kw_only=True):
-    """Violations of one kind. `count`: how many there are; some are `explained`. `others`: an
+    """Violations of one type, `id`. `count`: how many there are; some are `explained`. `others`: an
     operation of each other one, by the position of its invocation, as the difference to the one
     before; runs of earlier releases have none."""
 
     claim: str
+    id: str = ""
     kind: str
     count: int
     explained: list[Explained]
@@ -94,7 +95,12 @@ class Explaining:
         self._happened = Happened(recorded) if timed else None
 
     def witness(
-        self, witness: Witness, sentence: str, *, keyed: bool = False, gone: Sights | None = None
+        self,
+        witness: Witness,
+        sentence: str,
+        *,
+        keyed: bool = False,
+        gone: LossWindow | None = None,
     ) -> Explained:
         """Explain operations that contradict each other. `keyed`: their values are [key, value].
         `gone`: when it was lost what is missing."""
@@ -118,14 +124,13 @@ class Explaining:
             gone=gone,
         )
 
-    def violation(self, its: Violation, gone: Sights | None = None) -> Explained:
+    def violation(self, its: Violation, gone: LossWindow | None = None) -> Explained:
         """Explain a violation of a claim. `gone`: when it was lost what is missing."""
         if its.witness is not None:
             return self.witness(its.witness, its.sentence, gone=gone)
-        wrong = wrong_one(its, self._recorded)
         found = []
         for did in its.operations:
-            pair, stuck = self._recorded.by_index[did.index], did.index == wrong
+            pair, stuck = self._recorded.by_index[did.index], did.index == its.wrong
             if its.finding is None:  # an anomaly of transactions
                 found.append(_on_key(pair, its.key, stuck=stuck))
             else:
@@ -143,7 +148,7 @@ class Explaining:
         edges: Sequence[Edge] = (),
         notes: Sequence[str] = (),
         others: Sequence[str] = (),
-        gone: Sights | None = None,
+        gone: LossWindow | None = None,
     ) -> Explained:
         by_index = {o.index: o for o in found}
         look = picture.look_of(found, timed=self._timed)
@@ -294,18 +299,20 @@ def _with(marks: Sequence[Mark], steps: Sequence[Step], look: picture.Look) -> I
         yield step
 
 
-def explained(results: Results, recorded: Recorded, gone: Sights | None = None) -> list[Alike]:
+def explained(results: Results, recorded: Recorded, gone: LossWindow | None = None) -> list[Alike]:
     """Explain the violations that the claims of a run tell, the worst first. `gone`: when it was
     lost what the first one misses."""
     explaining = Explaining(recorded)
     alike: dict[tuple[str, str], Alike] = {}
     for i, each in enumerate(violations(results, recorded)):
         evidence = results.claims[each.claim].evidence
-        its = Alike(claim=each.claim, kind=each.kind, explained=[],
-                    count=evidence.get("violations", {}).get(each.kind, 0),
-                    others=evidence.get("others", {}).get(each.kind, []))  # fmt: skip
+        # Earlier releases counted by kind.
+        by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
+        its = Alike(claim=each.claim, id=each.id, kind=each.kind, explained=[],
+                    count=evidence.get(f"violations{by}", {}).get(name, 0),
+                    others=evidence.get(f"others{by}", {}).get(name, []))  # fmt: skip
         told = explaining.violation(each, None if i else gone)
-        alike.setdefault((each.claim, each.kind), its).explained.append(told)
+        alike.setdefault((each.claim, each.id), its).explained.append(told)
     return list(alike.values())
 
 

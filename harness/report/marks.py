@@ -14,7 +14,7 @@ import msgspec
 from harness.history import sentences
 from harness.history.events import Event, Primaries
 from harness.history.recorded import Recorded
-from harness.judging.sights import Sights
+from harness.judging.loss_window import LossWindow
 from harness.report.bars import Operation
 
 STOOD_MAX: Final = 2  # faults that are told beside a promotion
@@ -59,7 +59,9 @@ class Happened:
         self._promotions += list(_elected(recorded.events.of(Primaries), self._promotions))
         self._promotions.sort(key=lambda mark: mark.time)
 
-    def between(self, operations: Sequence[Operation], gone: Sights | None = None) -> list[Mark]:
+    def between(
+        self, operations: Sequence[Operation], gone: LossWindow | None = None
+    ) -> list[Mark]:
         """Return what explains the wrong one of some operations, or else the last: the first
         promotion since another one had ended, and the faults that stood then. `gone`: when it was
         lost what it misses; nobody knows which of the promotions meanwhile it was."""

@@ -13,7 +13,7 @@ import msgspec
 from harness.checkers.claims.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
-from harness.judging.headline import Moment
+from harness.judging.moment import Moment
 from harness.report.periods import down, without
 
 LINES_MAX: Final = 4  # kinds of fault that have a line of their own

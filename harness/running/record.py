@@ -9,6 +9,7 @@ import msgspec
 from harness.history.record import Asked, Found, Promise, RunRecord
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
+from harness.suggestions import options_of
 from harness.targets import (
     HasInvariants,
     MakesPromises,
@@ -24,6 +25,9 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
     """Return the content of test.json, as far as it is known by now. `started`: whether the servers
     have."""
     spec, plan, target = run.spec, run.parts.plan, run.target
+    remedies = list(target.remedies(plan.kinds)) if isinstance(target, SuggestsOptions) else []
+    sooner = target.sooner if isinstance(target, WaitsToFailOver) else ""
+    weakness = volatile(run)
     return RunRecord(
         spec=spec,
         command=spec.command(),
@@ -35,12 +39,15 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
         target=target.describe(),
         environment=run.env.describe(),
         versions=run.versions,
-        volatile=volatile(run),
+        volatile=weakness and str(weakness),
         compares=_compares(run),
         prefix=key_prefix(run.env, run.folder.path),
         nodes=list(run.env.nodes),
-        remedies=list(target.remedies(plan.kinds)) if isinstance(target, SuggestsOptions) else [],
-        sooner=target.sooner if isinstance(target, WaitsToFailOver) else "",
+        remedies=[str(each) for each in remedies],
+        sooner=str(sooner),
+        suggested_options={
+            str(each): options_of(each) for each in (weakness, *remedies, sooner) if each
+        },
         asked=_asked(run),
         found=_found(run) if started else None,
     )

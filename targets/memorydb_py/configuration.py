@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from harness.errors import UsageError
+from harness.suggestions import Suggestion
 from harness.targets import TargetOptions
 from targets.memorydb_py.node.settings import MARGIN_MS, Settings
 from targets.servers.options import described
@@ -50,10 +51,10 @@ def sooner(settings: Settings) -> str:
     """Return how to have a primary replaced in half the time; nothing if the lease is too short."""
     if settings.lease_ms < SHORT_LEASE_MS:
         return ""
-    return (
+    return Suggestion(
         f"Another node takes over only {settings.backoff_ms} ms after the last renewal of the "
-        f"lease. Try half of that, though a slow log then ends a lease sooner: --option lease-ms="
-        f"{settings.lease_ms // 2} --option backoff-ms={settings.backoff_ms // 2 + MARGIN_MS}"
+        "lease. Try half of that, though a slow log then ends a lease sooner: {options}",
+        {"lease-ms": settings.lease_ms // 2, "backoff-ms": settings.backoff_ms // 2 + MARGIN_MS},
     )
 
 

@@ -28,6 +28,7 @@ from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Enviro
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.addresses import shown
+from harness.suggestions import Suggestion
 from harness.targets import NodeRole, SlotsRepaired, TargetOptions
 from harness.topology import Shard, Topology, parted
 from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unless_refused
@@ -130,10 +131,10 @@ class Cluster(Vanilla):
     def sooner(self) -> str:
         if self.starter is None:
             return ""
-        return (
+        return Suggestion(
             f"A replica takes over only after {self._timeout_ms} ms without an answer. Try half of "
-            f"that, though a slow primary is then replaced, too: --option "
-            f"{TIMEOUT}={self._timeout_ms // 2}"
+            "that, though a slow primary is then replaced, too: {options}",
+            {TIMEOUT: self._timeout_ms // 2},
         )
 
     @property

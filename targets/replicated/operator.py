@@ -25,6 +25,7 @@ from harness.environments.protocol import CanRevive, CanStart, Environment, Proc
 from harness.errors import EnvironmentFailed, Unfinished, Unreachable, UsageError
 from harness.inputs.addresses import shown
 from harness.printing import echo
+from harness.suggestions import Suggestion
 from harness.targets import Disturbance, NodeRole, TargetOptions
 from harness.topology import Shard, Topology
 from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unless_refused
@@ -38,17 +39,19 @@ HAND_BACK_S = 8.0
 LOOKS, LOOK_S = 4, 0.5
 PROMOTED_NS = 5 * 10**9  # until a replica says that it is a primary
 
-ASYNCHRONOUS = (
+ASYNCHRONOUS = Suggestion(
     "Replication is asynchronous: a replica that is promoted lacks what had not reached it. WAIT "
-    "tells after a write whether replicas have it, see --workload wait."
+    "reports how many replicas have a write; what all of them have survives a failover."
 )
-SYNCED = (
-    "With --option appendfsync=always a write is on the disk before it is answered. With everysec, "
-    "which is usual, a node that loses power lacks those of the last second or two."
+SYNCED = Suggestion(
+    "With {options} a write is on the disk before it is answered. With everysec, which is usual, a "
+    "node that loses power lacks those of the last second or two.",
+    {"appendfsync": "always"},
 )
-BOUNDED = (
-    "With --option min-replicas-to-write=1 a primary that no replica follows refuses writes after "
-    "min-replicas-max-lag seconds (2 in runs of the harness), so that no more than these are lost."
+BOUNDED = Suggestion(
+    "With {options} a primary that no replica follows refuses writes after min-replicas-max-lag "
+    "seconds (2 in runs of the harness), so that no more than these are lost.",
+    {"min-replicas-to-write": 1},
 )
 
 
@@ -94,7 +97,7 @@ class OperatorFailover:
         if "failover" not in faults and not (self.elects and faults):
             return []
         bounds = self.starter is not None and "min-replicas-to-write" not in self.options.options
-        return [ASYNCHRONOUS, *([BOUNDED] if bounds else [])]
+        return [ASYNCHRONOUS, BOUNDED] if bounds else [ASYNCHRONOUS]
 
     def shards(self) -> Sequence[Shard]:
         """Return the shards, without primaries; the first node of each begins as the primary."""

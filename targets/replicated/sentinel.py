@@ -32,6 +32,7 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed, NotDone, UsageError
 from harness.host import Address
 from harness.inputs.typed import seconds
+from harness.suggestions import Suggestion
 from harness.targets import NodeRole, TargetOptions
 from harness.topology import Topology
 from targets.control import Refreshed, suppress_unless_refused
@@ -147,10 +148,10 @@ class Sentinel(Vanilla):
         after = self._own["down-after-milliseconds"]
         if self.starter is None or after < 2:
             return ""
-        return (
+        return Suggestion(
             f"Sentinels begin a failover only after {after} ms without an answer. Try half of "
-            f"that, though a slow primary is then replaced, too: --option "
-            f"down-after-milliseconds={after // 2}"
+            "that, though a slow primary is then replaced, too: {options}",
+            {"down-after-milliseconds": after // 2},
         )
 
     # --- starting and restarting

@@ -23,6 +23,7 @@ from harness.environments.protocol import Environment, KnowsVersions, ProcessSpe
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
+from harness.suggestions import Suggestion
 from harness.targets import Evicted, TargetInfo, TargetOptions
 from targets.control import POLL_S, ControlPath, suppress_unless_refused
 from targets.replicated import promises
@@ -256,8 +257,9 @@ class Vanilla(OperatorFailover):
         why = weakness({"appendfsync": "everysec", **SHORT_RUNS, **given})
         if why is None:
             return None
-        options = " ".join(f"--option {name}={value}" for name, value in DURABLE.items())
-        return f"{self.name} runs {why}: give {options} to test what it keeps"
+        return Suggestion(
+            f"{self.name} runs {why}: give {{options}} to test what it keeps", DURABLE
+        )
 
     def describe(self) -> TargetInfo:
         return TargetInfo(

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from harness.checkers.accesses import accesses
 from harness.checkers.claims import (
     aborts,
     counter,
@@ -26,12 +27,12 @@ from harness.history.events import Compared, Difference, FaultBegan, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.extent import UNCOUNTED, extent
-from harness.judging.headline import moment
-from harness.judging.missed import known
-from harness.judging.sights import of_value, sights
+from harness.judging.loss_window import loss_window, of_value
+from harness.judging.moment import moment
 from harness.models.register import CasRegister
 from harness.registry import load
 from harness.report.explained import Explaining, explained
+from harness.violations import ViolationType
 from tests.judging.test_headline import judged, with_events
 from tests.support.claims import MS, Row, overlapping
 from tests.support.headlines import faults_of
@@ -51,10 +52,13 @@ def history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
     return with_events(recorded, *events)
 
 
-def found(claim: str, kind: str, recorded: Recorded, last: int = 0) -> Results:
-    """Return the results of a finding that is made of all operations, or of the `last` ones."""
-    findings = Findings(recorded)
-    findings.add(kind, "key 0: so it was", [(p, p.invoke.f) for p in recorded.pairs[-last:]])
+def found(claim: str, type: ViolationType, recorded: Recorded, first=0, wrong=1, **fields):
+    """Return the results of a finding that is made of all operations. `first`, `wrong`: which."""
+    findings, pairs = Findings(recorded), recorded.pairs
+    findings.report(
+        type, [(p, p.invoke.f) for p in pairs], key=0, first=pairs[first], wrong=pairs[wrong],
+        **{"value": 1, "consumer": "c", "change": "acknowledged it", **fields},
+    )  # fmt: skip
     return judged(recorded, {claim: findings.verdict({})})
 
 
@@ -68,39 +72,42 @@ LISTENS, PUBLISHES = row("listen", {}, 1, 12), row("publish", 7, 5, 6)
 PUSHES = row("push", 1, 5, 6), row("push", 2, 7, 8)
 
 
+HEARD = {"first": 1, "wrong": 0, "value": 7, "subscriber": "process 0"}
+ALONE = {"wrong": 0, "did": "wrote 1"}
+
+
 @pytest.mark.parametrize(
-    ("claim", "kind", "rows", "wrong", "told"),
+    ("type", "rows", "fields", "told"),
     [
-        ("served", served.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], "1",
+        (served.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], {"value": 1},
          "A client served out of turn on key 0: n1 gave 1 to one client"),
-        ("served", served.VAIN, [row("pop", None, 1, 9), PUSHES[0]], "0",
+        (served.VAIN, [row("pop", None, 1, 9), PUSHES[0]], {"first": 1, "wrong": 0, "value": 1},
          "A wait in vain on key 0: n1 returned nothing to a client, though 1 came"),
-        ("messages", messages.MISSED, [LISTENS, PUBLISHES], "0", "did not get message 7"),
-        ("messages", messages.NEVER, [LISTENS, PUBLISHES], "0", "n1 delivered message 7"),
-        ("aborts", aborts.NEEDLESS, [row("watched", [["r", 0, None]], 1, 2, type="fail")], "0",
+        (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None}, "did not get message 7"),
+        (messages.NEVER, [LISTENS, PUBLISHES], {**HEARD, "refused": True}, "delivered message 7"),
+        (aborts.NEEDLESS, [row("watched", [["r", 0, None]], 1, 2, type="fail")], ALONE,
          "A needless abort on key 0: n1 did not execute a transaction"),
-        ("log-audit", log_audit.UNLOGGED, [row("write", 1, 10, 11)], "0",
+        (log_audit.UNLOGGED, [row("write", 1, 10, 11)], {**ALONE, "time": 9000 * MS},
          "A lost write on key 0 after n2 was promoted: n1 acknowledged it"),
-        ("log-audit", log_audit.UNCOMMITTED, [row("read", 1, 10, 11)], "0",
+        (log_audit.UNCOMMITTED, [row("read", 1, 10, 11)], ALONE,
          "An uncommitted read of key 0: n1 returned a value"),
-        ("log-audit", log_audit.FAILED, [row("write", 1, 10, 11, type="fail")], "0",
+        (log_audit.FAILED, [row("write", 1, 10, 11, type="fail")], ALONE,
          "A failed write that took effect on key 0"),
-        ("lock", lock.TWICE, [row("acquire", [1, 3], 1, 2), row("acquire", [2, 3], 30, 31, "n2")],
-         "1", "after n2 was promoted: n1 had granted token 3, and n2 granted it again"),
-        ("kept", kept.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")], "1",
+        (lock.TWICE, [row("acquire", [1, 3], 1, 2), row("acquire", [2, 3], 30, 31, "n2")], {},
+         "after n2 was promoted: n1 had granted token 3, and n2 granted it again"),
+        (kept.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
+         {"value": 4, "holder": "consumer c"},
          "A lost element of key 0 after n2 was promoted: n1 gave 4 to a client"),
-        ("deliveries", deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], "1",
+        (deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], {},
          "After n2 was promoted, on key 0, an acknowledged element is pending again"),
     ],
 )  # fmt: skip
-def test_a_kind_has_a_headline_and_its_wrong_answer_is_red(
-    claim: str, kind: str, rows: list[Row], wrong: str, told: str
-) -> None:
+def test_a_type_has_a_headline_and_its_wrong_reply_is_red(type, rows, fields, told) -> None:
     recorded = history(rows, PROMOTED)
-    results = found(claim, kind, recorded)
+    results = found("claim", type, recorded, **fields)
     assert told in (results.headline or "")
     assert faults_of(results.headline or "") == []
-    assert red(results, recorded) == [wrong]
+    assert red(results, recorded) == [str(fields.get("wrong", 1))]
 
 
 def test_the_first_primary_was_not_promoted() -> None:
@@ -110,8 +117,9 @@ def test_the_first_primary_was_not_promoted() -> None:
 
 
 def test_a_low_sum_names_the_promotion_since_another_node_counted() -> None:
-    rows = [row("add", [5, 5], 10, 11), row("add", [1, 1], 30, 31, "n2")]
-    results = found("counter", counter.LOW, history(rows, PROMOTED), last=1)
+    rows = [Row("add", "ok", [0, 5], [0, 5], 10, 11), row("read", 1, 30, 31, "n2")]
+    recorded = history(rows, PROMOTED)
+    results = judged(recorded, {"counter": counter.CounterAccounting().check(recorded)})
     assert "Lost increments on key 0 after n2 was promoted" in (results.headline or "")
 
 
@@ -140,7 +148,7 @@ def test_a_later_removal_that_found_nothing_does_not_hide_a_loss() -> None:
 def test_a_register_was_lost_when_a_client_first_read_nothing() -> None:
     rows = [row("write", 1, 1, 2), row("read", None, 30, 31, "n2"), row("read", None, 90, 91, "n2")]
     first, _, last = (recorded := history(rows)).pairs
-    assert sights(of_value(1, first), first, last, recorded).until == 31 * MS
+    assert loss_window(of_value(1, first), first, last, recorded).until == 31 * MS
 
 
 def test_a_promotion_is_drawn_between_operations_that_overlap() -> None:
@@ -159,7 +167,7 @@ def test_a_state_that_has_no_words_is_not_shown() -> None:
 
 
 def test_the_times_of_a_command_are_no_values_that_it_read() -> None:
-    assert not [*known({"f": "read", "value": [["GET", "a"], "1", 1000, 1001]})]
+    assert not [*accesses("read", [["GET", "a"], "1", 1000, 1001])]
 
 
 def test_copies_that_differ_are_told_without_what_they_hold() -> None:

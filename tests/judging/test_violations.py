@@ -7,7 +7,6 @@ from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import Verdict
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.judging import kinds
 from harness.judging.violations import violations
 from harness.models.register import Register
 from harness.models.set import GrowSet
@@ -31,8 +30,8 @@ def test_what_is_lost_comes_before_a_stale_read_of_fewer_operations() -> None:
     recorded = one_by_one(write(0, 1), write(0, 2), read(0, None), write(1, 1), write(1, 2),
                           final=[(0, 2), (1, 1)])  # fmt: skip
     found = violations(results(recorded, linearizable=Linearizable(Register())), recorded)
-    assert [(each.rank, each.kind, each.key) for each in found] == [
-        ("lost", kinds.LOST, 1), ("wrong", kinds.MISSED, 0)
+    assert [(each.rank, each.id, each.key) for each in found] == [
+        ("lost", "lost-write", 1), ("wrong", "stale-read", 0)
     ]  # fmt: skip
     assert [each.what for each in found[0].operations] == ["wrote 1", "wrote 2", "read 1"]
     done = [recorded.by_index[each.index].value for each in found[0].operations]
@@ -47,6 +46,7 @@ def test_both_kinds_of_evidence_are_in_one_order() -> None:
     judged = results(recorded, set=SetAccounting(), linearizable=Linearizable(GrowSet()))
     judged.claims |= {"recovers": late, "measured": Verdict(valid=False, why="", judged=False)}
     found = violations(judged, recorded)
-    assert [each.rank for each in found] == ["lost", "lost", "wrong", "order", "time"]
+    assert [each.rank for each in found] == ["lost", "lost", "wrong", "wrong", "time"]
+    assert {each.id for each in found[2:4]} == {"element-duplicated", "duplicated-write"}
     assert {each.claim for each in found[:2]} == {"set", "linearizable"}
     assert found[-1].sentence == late.why

@@ -54,7 +54,7 @@ def test_servers_import_only_the_host_from_the_harness(drawn: nx.DiGraph) -> Non
     may mark points."""
     protocols = (
         "harness.targets", "harness.environments.protocol", "harness.clients",
-        "harness.clients.replies", "harness.errors", "harness.host",
+        "harness.clients.replies", "harness.suggestions", "harness.errors", "harness.host",
         "harness.binaries", "harness.topology", "harness.inputs.credentials",
         "harness.environments.nodes",
         "harness.inputs.addresses", "harness.inputs.typed", "harness.printing",

@@ -19,11 +19,11 @@ LAYERS: tuple[tuple[str, ...], ...] = (
     ("harness.checkers.", "harness.nemesis.", "harness.generators", "harness.clients.",
      "harness.targets", "harness.recording."),
     ("harness.models.", "harness.formats.", "harness.environments."),
-    ("harness.history.", "harness.simulation.", "harness.results.",
+    ("harness.history.", "harness.simulation.", "harness.results.", "harness.violations.",
      "harness.recording.frames"),
     ("harness.host", "harness.spec", "harness.topology", "harness.streams", "harness.registry",
      "harness.binaries", "harness.errors", "harness.verdicts", "harness.printing",
-     "harness.options", "harness.place", "harness.points",
+     "harness.options", "harness.place", "harness.points", "harness.suggestions",
      "harness.renamed", "harness.drivers.", "harness.inputs.", "harness.native.", "harness"),
 )  # fmt: skip
 TARGET_LAYERS: tuple[tuple[str, ...], ...] = (

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-NEEDLESS = "transactions did not happen although no watched key was changed"
+NEEDLESS = TYPES["needless-abort"]
 
 
 class AbortedForAReason:
@@ -40,13 +41,8 @@ class AbortedForAReason:
         for p in aborted:
             keys = _keys(p, reads=True)
             if not any(_meet(p, write) for key in keys for write in writes.get(key, ())):
-                findings.add(
-                    NEEDLESS,
-                    f"key {p.invoke.value[0]}: EXEC of {process_of(p)}{at_node(p)} at {ended(p)} "
-                    "did not happen, although nobody had written a key that it watched since "
-                    f"{seconds(p.invoke.time)}",
-                    [(p, "WATCH, and an EXEC that did not happen")],
-                )
+                rows = [(p, "WATCH, and an EXEC that did not happen")]
+                findings.report(NEEDLESS, rows, key=p.invoke.value[0], wrong=p)
         evidence = {"aborted": len(aborted)}
         if findings:
             return findings.verdict(evidence)

@@ -22,13 +22,12 @@ from harness.checkers.claims.application_replay import Replay
 from harness.checkers.claims.application_search import Found, Search
 from harness.checkers.claims.application_waits import settle
 from harness.checkers.claims.application_words import (
-    acknowledged,
     answer,
     connection,
     told,
 )
 from harness.checkers.claims.expiry import ClockErrors
-from harness.checkers.claims.findings import Findings, at_node, ended
+from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.lost_writes import terms
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -36,10 +35,11 @@ from harness.history.application_events import TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.models.base import INCONSISTENT
+from harness.violations import TYPES
 
-LOST: Final = "acknowledged writes are lost"
-WRONG: Final = "replies contradict the others"
-STALE: Final = "reads were answered by a node that had been replaced"
+LOST: Final = TYPES["application-write-lost"]
+WRONG: Final = TYPES["application-wrong-reply"]
+STALE: Final = TYPES["application-stale-primary"]
 TELLING: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"  # in transactions
 JUDGED_LEAST: Final = 0.8  # of the keys with acknowledged writes
 
@@ -193,12 +193,14 @@ class KeptWrites:
                 unheard += 1
                 continue
             write, shown = lost.write.pair, lost.shown.pair
-            findings.add(
+            findings.report(
                 LOST,
-                f"{told(write)}, {acknowledged(write)}, gone from {ended(shown)} on"
-                f"{_replaced(promotions, write, shown)}",
                 [(write, told(write)), (shown, f"{told(shown)}: {answer(shown)}")],
-                [write],
+                first=write,
+                wrong=shown,
+                lost=[write],
+                command=told(write),
+                promotion=_replaced(promotions, write, shown),
             )
         evidence: dict[str, Any] = {"written_keys": judged.written, "lost_unheard": unheard}
         if findings:
@@ -227,12 +229,10 @@ class LinearizableReplies:
         for kind, wrong in ((WRONG, judged.found.wrong), (STALE, judged.found.stale)):
             for op in wrong:
                 pair = op.pair
-                findings.add(
-                    kind,
-                    f"{told(pair)} of {connection(pair)} returned {answer(pair)}{at_node(pair)} at "
-                    f"{ended(pair)}",
-                    [(pair, f"{told(pair)}: {answer(pair)}")],
-                )
+                findings.report(
+                    kind, [(pair, f"{told(pair)}: {answer(pair)}")], wrong=pair, command=told(pair),
+                    connection=connection(pair), reply=answer(pair),
+                )  # fmt: skip
         lost = len(_once(judged.found.lost))
         evidence: dict[str, Any] = {"operations": judged.operations, "lost": lost}
         if findings:

@@ -14,14 +14,15 @@ from typing import Final
 import msgspec
 
 from harness.checkers.claims.application_words import connection, connection_of, told
-from harness.checkers.claims.findings import Findings, ended, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
 SLOW_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
-AGAIN: Final = "writes without an answer were perhaps sent again"
+AGAIN: Final = TYPES["write-perhaps-resent"]
 
 
 class Interruption(msgspec.Struct, kw_only=True):
@@ -132,13 +133,11 @@ class SentAgain:
                 continue
             first, again = its
             if connection_of(first) != connection_of(again):
-                findings.add(
-                    AGAIN,
-                    f"{connection(first)} got no answer to {told(first)} until {ended(first)}, and "
-                    f"{connection(again)} sent the same at {seconds(again.invoke.time)}: if the "
-                    "first was executed, it happened twice",
-                    [(first, told(first)), (again, told(again))],
-                )
+                findings.report(
+                    AGAIN, [(first, told(first)), (again, told(again))], first=first, wrong=again,
+                    command=told(first), connection=connection(first),
+                    other_connection=connection(again),
+                )  # fmt: skip
         if findings:
             verdict = findings.verdict({})
             verdict.judged, verdict.valid = False, UNKNOWN

@@ -14,14 +14,15 @@ from typing import Final
 
 from harness.checkers.claims.application_model import ServerModel
 from harness.checkers.claims.application_words import connection, told
-from harness.checkers.claims.findings import Findings, at_node, ended
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-INVENTED: Final = "replicas returned values that nobody had written there"
+INVENTED: Final = TYPES["application-value-never-written"]
 
 
 class _Given:
@@ -80,11 +81,9 @@ class ValuesOfReplicas:
                 continue
             judged = True
             if not given.has(key, value, position):
-                findings.add(
-                    INVENTED,
-                    f"{told(read)} of {connection(read)} returned {value}{at_node(read)} at "
-                    f"{ended(read)}, which nobody had written there",
-                    [(read, f"{told(read)}: {value}")],
-                )
+                findings.report(
+                    INVENTED, [(read, f"{told(read)}: {value}")], wrong=read, value=value,
+                    command=told(read), connection=connection(read),
+                )  # fmt: skip
                 break
         return judged

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of
+from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.set import SetAccounting
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.linearizability.checker import check_columns, if_observed
@@ -15,13 +15,14 @@ from harness.history.columns import columns_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.bank import Bank
+from harness.violations import TYPES
 
 NUMBER = "number"  # of a transfer, in its bank
 TRANSFERS = "transfers"  # the numbers that a read returns beside the balances
 
 
-ORDER = "transfers are listed in another order than they took effect"
-BALANCES = "balances are not those that the listed transfers leave"
+ORDER = TYPES["transfers-reordered"]
+BALANCES = TYPES["wrong-balance"]
 
 
 class ListedTransfers:
@@ -69,7 +70,8 @@ class _Ledger:
         judged = Levels([_of_list(p) for p in self._pairs]).judge("strict-serializable")
         if judged.valid is False:
             involved = [p for p in self._pairs if p.invoke.index in judged.operations]
-            self._tell(ORDER, judged.why, *involved)
+            rows = [(p, _name(p)) for p in involved]
+            self._findings.report(ORDER, rows, key=self._bank, cycle=judged.why)
         elif initial is not None:
             self._check_balances([self._asked[number] for number in numbers], initial)
 
@@ -92,16 +94,10 @@ class _Ledger:
     def _compare(self, pair: Pair, seen: Mapping[str, int], right: Mapping[str, int]) -> None:
         for account, balance in seen.items():
             if balance != right[account]:
-                self._tell(
-                    BALANCES,
-                    f"{_who(pair)} was answered that account {account} has {balance}, but the "
-                    f"transfers up to then leave {right[account]}",
-                    pair,
-                )
-
-    def _tell(self, kind: str, sentence: str, *involved: Pair) -> None:
-        rows = [(p, _name(p)) for p in involved]
-        self._findings.add(kind, f"key {self._bank}: {sentence}", rows)
+                self._findings.report(
+                    BALANCES, [(pair, _name(pair))], key=self._bank, wrong=pair, value=balance,
+                    account=account, expected=right[account],
+                )  # fmt: skip
 
 
 def _of_list(pair: Pair) -> Pair:
@@ -121,10 +117,6 @@ def _name(pair: Pair) -> str:
     if pair.invoke.f != "read":
         return f"transfer {pair.invoke.value[1][NUMBER]}"
     return f"read {len(pair.value[1][TRANSFERS])} transfers"
-
-
-def _who(pair: Pair) -> str:
-    return f"{process_of(pair)}{at_node(pair)} at {ended(pair)}"
 
 
 def _listed(op: Op) -> Op:

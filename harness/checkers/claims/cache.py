@@ -26,9 +26,10 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, TrafficSeen
 from harness.history.operations import NO_REPLY, Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-STALE: Final = "stale values of a cache"
-UNREAD: Final = "values of a cache that no server had given"
+STALE: Final = TYPES["cache-stale-value"]
+UNREAD: Final = TYPES["cache-value-never-read"]
 BROKEN_NS: Final = 1_000_000_000  # for a client to forget what it has by a connection that failed
 ELSEWHERE: Final = ("MOVED", "CLUSTERDOWN", "READONLY")
 NEVER: Final = 1 << 62
@@ -128,7 +129,7 @@ class FreshCache:
             counts["reads"] += 1
             read = traffic.source(call)
             if read is None:
-                findings.add(UNREAD, f"{_told(call)}, which no GET had got", [])
+                findings.report(UNREAD, keys=call.command[1:2], time=call.called, call=call)
             if read is None or _ended(read) >= call.called:
                 continue
             counts["cached"] += 1
@@ -139,7 +140,7 @@ class FreshCache:
             replaced.add(write.invoke.index if sign else -1)
             longest_ns = max(longest_ns, call.called - _ended(write))
             if sign is not None and call.called > awake.after(awake.after(told_at)):
-                _tell(findings, call, read, write, sign)
+                _report(findings, call, read, write, sign)
         evidence = {**counts, "replaced": len(replaced - {-1}), "longest_s": longest_ns / 1e9}
         if findings:
             return findings.verdict(evidence, f"of {counts['cached']} answers of a cache: ")
@@ -155,16 +156,15 @@ class FreshCache:
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def _told(call: DriverCall) -> str:
-    return f"caller {call.caller} got {call.value} of {call.command[1]} at {seconds(call.called)}"
-
-
-def _tell(findings: Findings, call: DriverCall, read: Pair, write: Pair, sign: Pair) -> None:
-    how = "answered" if sign.type == "ok" else "failed"
-    findings.add(
+def _report(findings: Findings, call: DriverCall, read: Pair, write: Pair, sign: Pair) -> None:
+    findings.report(
         STALE,
-        f"{_told(call)}, as {connection(read)} had read it at {seconds(_ended(read))}; "
-        f"{words_of(write)[2]} was acknowledged at {seconds(_ended(write))}, and that connection "
-        f"{how} at {seconds(_ended(sign))}",
         [(p, " ".join(words_of(p))) for p in (read, write, sign)],
+        keys=call.command[1:2],
+        value=words_of(write)[2],
+        first=read,
+        wrong=sign,
+        call=call,
+        write=write,
+        connection=connection(read),
     )

@@ -7,16 +7,17 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
 from harness.checkers.claims.expiry import ClockErrors, check_expiring
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.base import Model
+from harness.violations import TYPES
 
 SILENT = "LTRIM"  # answers OK in any case
 ENOUGH = 10
-UNLIKE = "replies are unlike the model of this server"
+UNLIKE = TYPES["unexplained-reply"]
 
 
 class ServerModel(Model, Protocol):
@@ -101,11 +102,8 @@ class UnlikeTheModel:
         findings = Findings(recorded)
         for p in self._linearizable.unlike:
             words, seen = p.value[1][:2]
-            findings.add(
-                UNLIKE,
-                f"{process_of(p)} sent {told(words)}, and the reply{at_node(p)} at {ended(p)} "
-                f"was {shown(seen)}, which no state explains",
-                [(p, told(words))],
+            findings.report(
+                UNLIKE, [(p, told(words))], wrong=p, command=told(words), reply=shown(seen)
             )
         if findings:
             verdict = findings.verdict({})

@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from harness.checkers.claims.expiry import RELATIVE
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.events import Compared
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-DIFFER = "keys differ between nodes for good"
+DIFFER = TYPES["replica-diverged"]
 
 
 class SameCopies:
@@ -27,14 +28,10 @@ class SameCopies:
         findings = Findings(recorded)
         for event in shards:
             found = event.what
-            for told in found.differences:
-                findings.add(
-                    DIFFER,
-                    f"key {told.key}: at {seconds(event.time)} {told.node} held {told.at_node}, "
-                    f"and {told.primary}, the primary, {told.at_primary}",
-                    [],
-                )
-            findings.counts[DIFFER] += found.count - len(found.differences)
+            for each in found.differences:
+                nodes = [each.node, each.primary]
+                findings.report(DIFFER, key=each.key, nodes=nodes, time=event.time, difference=each)
+            findings.count(DIFFER, found.count - len(found.differences))
         held = sum(event.what.held for event in shards)
         replicas = sorted({name for event in shards for name in event.what.replicas})
         evidence: dict[str, Any] = {

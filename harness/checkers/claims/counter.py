@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.checkers.claims.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-LOW = "sums are lower than the acknowledged increments before them"
-HIGH = "sums are higher than all increments until then"
-SAME = "increments were answered with the same sum"
-BACK = "sums are lower than one that was seen before"
+LOW = TYPES["increments-lost"]
+STALE = TYPES["counter-stale-read"]
+HIGH = TYPES["counter-too-high"]
+SAME = TYPES["counter-duplicate-sum"]
+BACK = TYPES["counter-decreased"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,32 @@ class _Seen:
 
     def row(self) -> tuple[Pair, str]:
         return self.pair, f"add {self.by}, sum {self.value}" if self.by else f"read {self.value}"
+
+
+class _TooLow(NamedTuple):
+    """A sum below its bound `least`. `higher`: a higher sum that was seen before. `last_adds`: the
+    last add that each node had acknowledged."""
+
+    seen: _Seen
+    least: int
+    higher: _Seen | None
+    last_adds: Mapping[str | None, Pair]
+
+    def report(self, findings: Findings, key: Hashable, last_sufficient: int) -> None:
+        """The increments are lost only if no later sum reached its bound."""
+        wrong = self.seen.pair
+        assert wrong.done is not None
+        type = STALE if last_sufficient > wrong.done.index else LOW
+        elsewhere = [add for node, add in self.last_adds.items() if node != wrong.done.node]
+        if self.higher is not None or not elsewhere:
+            _report(findings, type, key, self.seen, self.higher, least=self.least)
+            return
+        # The sum does not show which increments it lacks; those of another node are the likeliest.
+        add = max(elsewhere, key=lambda p: p.invoke.index)
+        findings.report(
+            type, [(add, f"add {_amount(add)}"), self.seen.row()], key=key, first=add, wrong=wrong,
+            sum=self.seen.value, seen=self.seen.words(), least=self.least,
+        )  # fmt: skip
 
 
 class CounterAccounting:
@@ -116,45 +144,68 @@ def _check_key(key: Hashable, pairs: list[Pair], findings: Findings, *, reads_co
         if p.type == "ok" and p.done is not None:
             events.append((p.done.index, "return", p))
     low = high = count = 0
-    at_call: dict[int, tuple[int, _Seen | None]] = {}  # the lower bound, the highest sum seen
+    # The lower bound, the highest sum seen, and the last add that each node acknowledged.
+    at_call: dict[int, tuple[int, _Seen | None, Mapping[str | None, Pair]]] = {}
+    last_adds: Mapping[str | None, Pair] = {}
     highest: _Seen | None = None
     answers: dict[int, _Seen] = {}
+    too_low: list[_TooLow] = []
+    last_sufficient = -1  # the latest invocation whose sum reached its lower bound
     for _, what, p in sorted(events, key=lambda event: event[0]):
         adds = p.invoke.f == "add"
         if what == "call":
-            at_call[p.invoke.index] = low, highest
+            at_call[p.invoke.index] = low, highest, last_adds
             high += _amount(p) if adds else 0
             continue
-        least, before = at_call.pop(p.invoke.index)
+        least, before, added = at_call.pop(p.invoke.index)
         assert p.done is not None
         value = p.done.value[1]
         own = _amount(p) if adds else 0
         if adds:
             low += own
+            last_adds = {**last_adds, p.done.node: p}
             value = value[1] if isinstance(value, list) else None
         if value is None:
             continue
         count += 1
         seen = _Seen(p, value, own)
         if value < least + own:
-            lost = before if before is not None and value < before.value + own else None
-            why = f"although {least + own} were acknowledged by then"
-            _tell(findings, LOW, key, seen, why, lost)
-        elif value > high:
-            _tell(findings, HIGH, key, seen, f"although only {high} had been asked for")
-        elif adds and value in answers:
-            _tell(findings, SAME, key, seen, f"as had {answers[value].words()}", answers[value])
-        elif before is not None and value < before.value + own:
-            _tell(findings, BACK, key, seen, f"after {before.words()}", before)
+            higher = before if before is not None and value < before.value + own else None
+            too_low.append(_TooLow(seen, least + own, higher, added))
+        else:
+            last_sufficient = max(last_sufficient, p.invoke.index)
+            if value > high:
+                _report(findings, HIGH, key, seen, most=high)
+            elif adds and value in answers:
+                _report(findings, SAME, key, seen, answers[value])
+            elif before is not None and value < before.value + own:
+                _report(findings, BACK, key, seen, before)
         if adds:
             answers.setdefault(value, seen)
         if (adds or reads_count) and (highest is None or value > highest.value):
             highest = seen
+    for each in too_low:
+        each.report(findings, key, last_sufficient)
     return count
 
 
-def _tell(
-    findings: Findings, kind: str, key: Hashable, seen: _Seen, why: str, other: _Seen | None = None
+def _report(
+    findings: Findings,
+    type: ViolationType,
+    key: Hashable,
+    seen: _Seen,
+    earlier: _Seen | None = None,
+    **fields: Any,
 ) -> None:
-    rows = [seen.row()] if other is None else [other.row(), seen.row()]
-    findings.add(kind, f"key {key}: {seen.words()}, {why}", rows)
+    findings.report(
+        type,
+        [seen.row()] if earlier is None else [earlier.row(), seen.row()],
+        key=key,
+        first=None if earlier is None else earlier.pair,
+        wrong=seen.pair,
+        value=earlier and earlier.value,
+        sum=seen.value,
+        seen=seen.words(),
+        earlier=earlier and earlier.words(),
+        **fields,
+    )

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Alarm
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-DAMAGE = "processes found their data damaged, and no fault acted on disks"
-UNNOTICED = "processes did not notice that their data was damaged"
+DAMAGE = TYPES["unexplained-corruption"]
+UNNOTICED = TYPES["undetected-corruption"]
 
 
 class UnexplainedDamage:
@@ -28,7 +29,7 @@ class UnexplainedDamage:
         for began, healed in recorded.events.faults():
             if healed is not None and healed.what.effect.get("noticed") is False:
                 process, file = began.what.did["process"], began.what.did["file"]
-                findings.add(UNNOTICED, f"{process}: {file}, by {seconds(healed.time)}", [])
+                findings.report(UNNOTICED, nodes=[process], time=healed.time, file=file)
         if findings:
             return findings.verdict({})
         alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
@@ -46,6 +47,6 @@ class UnexplainedDamage:
             why = f"data was found damaged, which {', '.join(explained)} may explain"
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         for event in alarms:
-            told = f"{event.what.process} {event.what.what} by {seconds(event.time)}"
-            findings.add(DAMAGE, told, [])
+            alarm = event.what
+            findings.report(DAMAGE, nodes=[alarm.process], time=event.time, alarm=alarm.what)
         return findings.verdict({})

@@ -11,16 +11,17 @@ from collections.abc import Callable, Hashable
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-AGAIN = "acknowledged elements are pending again"
-GONE = "elements are not pending any more, though nobody acknowledged them"
-ELSEWHERE = "elements are pending for another consumer than the last one that took them"
-TIMES = "elements were delivered another number of times than the server says"
-REFUSED = "elements could not be claimed, though they were pending"
+AGAIN = TYPES["entry-pending-again"]
+GONE = TYPES["entry-not-pending"]
+ELSEWHERE = TYPES["entry-wrong-consumer"]
+TIMES = TYPES["entry-wrong-delivery-count"]
+REFUSED = TYPES["claim-refused"]
 
 
 class _Change(NamedTuple):
@@ -46,7 +47,7 @@ class PendingEntries:
         findings = Findings(recorded)
         entries = self._entries(recorded)
         claimed = 0
-        for (key, entry), pairs in entries.items():
+        for (_, entry), pairs in entries.items():
             changes = self._changes(pairs)
             claimed += any(change.pair.invoke.f == "claim" for change in changes)
             in_turn = all(a.pair.type == "ok" and a.pair.done is not None
@@ -54,7 +55,7 @@ class PendingEntries:
                           for a, b in pairwise(changes))  # fmt: skip
             if in_turn and changes:
                 for pair in pairs:
-                    _check(f"key {key}: {entry}", entry, pair, changes, findings)
+                    _check(entry, pair, changes, findings)
         evidence: dict[str, Any] = {"entries": len(entries), "claimed": claimed}
         if findings:
             return findings.verdict(evidence)
@@ -103,13 +104,13 @@ class PendingEntries:
         return changes
 
 
-def _check(name: str, entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -> None:
+def _check(entry: Any, pair: Pair, changes: list[_Change], findings: Findings) -> None:
     """Report an answer about an entry that does not follow from its changes."""
     if pair.type != "ok" or pair.done is None or pair.invoke.f in ("pop", "ack"):
         return
     if pair.invoke.f == "claim":
         if not pair.value[1][2]:
-            _tell(REFUSED, name, "was not pending", pair, changes, findings)
+            _report(findings, REFUSED, entry, pair, changes, None)
         return
     times = None
     if pair.invoke.f == "look":
@@ -126,24 +127,31 @@ def _check(name: str, entry: Any, pair: Pair, changes: list[_Change], findings: 
     holders = {change.consumer for change in possible}
     if consumer not in holders:
         kind = GONE if consumer is None else AGAIN if holders == {None} else ELSEWHERE
-        said = "was not pending" if consumer is None else f"was pending for {consumer}"
-        _tell(kind, name, said, pair, possible, findings)
+        _report(findings, kind, entry, pair, possible, consumer)
     elif times is not None and consumer is not None and not any(
         change.consumer == consumer and change.times == times for change in possible
     ):  # fmt: skip
-        said = f"was said to have been delivered {times} times, not {possible[-1].times}"
-        _tell(TIMES, name, said, pair, possible, findings)
+        expected = possible[-1].times
+        _report(findings, TIMES, entry, pair, possible, consumer, times=times, expected=expected)
 
 
-def _tell(
-    kind: str, name: str, said: str, pair: Pair, changes: list[_Change], findings: Findings
+def _report(
+    findings: Findings,
+    type: ViolationType,
+    entry: Any,
+    pair: Pair,
+    changes: list[_Change],
+    consumer: str | None,
+    **fields: Any,
 ) -> None:
+    """`consumer`: for whom the entry was pending, according to the reply of `pair`."""
     last = changes[0] if pair.invoke.f != "claim" else next(
         change for change in reversed(changes) if change.pair.invoke.index < pair.invoke.index
     )  # fmt: skip
-    sentence = (
-        f"{name} {said}{at_node(pair)} at {ended(pair)}, although {process_of(last.pair)} had "
-        f"{last.what}{at_node(last.pair)} at {ended(last.pair)}"
-    )
+    reply = "it was not pending" if consumer is None else f"it was pending for {consumer}"
+    reply += f", delivered {fields['times']} times" if "times" in fields else ""
     rows = [(change.pair, change.what) for change in changes if change.pair is not pair]
-    findings.add(kind, sentence, [*rows, (pair, f"it {said}")])
+    findings.report(
+        type, [*rows, (pair, reply)], key=pair.invoke.value[0], value=entry, first=last.pair,
+        wrong=pair, change=last.what, consumer=consumer, **fields,
+    )  # fmt: skip

@@ -6,7 +6,7 @@ import math
 from bisect import bisect_left
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.commands import UNLIKE, shown, told
+from harness.checkers.claims.commands import shown, told
 from harness.checkers.claims.dialogue_actions import (
     FLUSHES,
     UNKNOWN,
@@ -15,18 +15,21 @@ from harness.checkers.claims.dialogue_actions import (
 )
 from harness.checkers.claims.dialogue_flushes import Flushes
 from harness.checkers.claims.dialogue_search import Circumstances, Search, TooHard
-from harness.checkers.claims.durable import EARLY, SlowSyncs
+from harness.checkers.claims.durable import SlowSyncs
 from harness.checkers.claims.expiry import ClockErrors
-from harness.checkers.claims.findings import Findings, Row, seconds
+from harness.checkers.claims.findings import Findings, Row
 from harness.checkers.claims.promotions import terms_of_primaries
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, Heard, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-WRONG: Final = "replies contradict what was said before in a dialogue"
-OUTLIVED: Final = "connections go on after a node has said that the cluster is down"
+WRONG: Final = TYPES["dialogue-contradiction"]
+OUTLIVED: Final = TYPES["reply-after-clusterdown"]
+UNLIKE: Final = TYPES["dialogue-unexplained-reply"]
+EARLY: Final = TYPES["dialogue-visible-before-durable"]
 LAG_US: Final = 40_000  # of a simulated network that no fault disturbs, with room to spare
 SYNCS: Final = 3  # in a row at most, until a replica has a write; each up to twice the least
 ROUNDED_MS: Final = 3  # all that a simulated clock errs by without a fault
@@ -159,17 +162,16 @@ class _Dialogue:
         """Add the first reply that no order explains, if there is one, and those that were left
         out. Return whether a write was answered. Raises `TooHard`."""
         if self._closes and self._transcript.outlived is not None:
-            why = ", after it had said there that the cluster is down"
-            self._tell(findings, OUTLIVED, self._transcript.outlived, why)
+            self._report(findings, OUTLIVED, self._transcript.outlived)
         try:
             search = self._search(len(self.answered))
         except Impossible as e:
-            self._tell(findings, WRONG, e.step, f"; it had to be {e.expected}")
+            self._report(findings, WRONG, e.step, required=e.expected)
             return False
         if not search.succeeds():
             self._explain(findings)
         for at in search.unlike:
-            self._tell(unlike, UNLIKE, at, ", which no state explains")
+            self._report(unlike, UNLIKE, at)
         return search.wrote
 
     def _explain(self, findings: Findings) -> None:
@@ -177,11 +179,11 @@ class _Dialogue:
         enough = bisect_left(range(count), True, key=lambda n: not self._search(n).succeeds())
         at, at_any_time = self.answered[enough - 1], self._search(enough, timed=False)
         if at_any_time.succeeds():
-            self._tell(findings, EARLY, at, self._too_early(at))
+            self._report_early(findings, at)
             return
         expected = list(at_any_time.expected.get(at, ()))[-2:]
         words = [e if isinstance(e, str) else self._expected(at, *e) for e in expected]
-        self._tell(findings, WRONG, at, f"; expected was {', or '.join(words)}" if words else "")
+        self._report(findings, WRONG, at, required=None, expected=words)
 
     def _search(self, replies: int, *, timed: bool = True) -> Search:
         """Return the search that knows of the first so many replies. Raises `Impossible`."""
@@ -214,16 +216,15 @@ class _Dialogue:
         is_alone = self._said(at) == told(words)
         return shown(reply) if is_alone else f"{shown(reply)} for {told(words)}"
 
-    def _too_early(self, at: int) -> str:
+    def _report_early(self, findings: Findings, at: int) -> None:
         answered = self._heard[at].answered or 0
         least_ms = max(self._durable(its.sent) - its.sent for its in self._heard.values()) / 1000
         open_ones = [
-            f"{self._said(other)}, sent {(answered - its.sent) / 1000:.1f} ms before"
+            (self._said(other), (answered - its.sent) / 1000)
             for other, its in self._heard.items()
             if its.sent <= answered < self._durable(its.sent) and self._may_write(other)
         ]
-        what = " or ".join(open_ones[-2:]) or "that a key has expired"
-        return f"; it shows {what}, while each sync of a disk took {least_ms:.0f} ms or more"
+        self._report(findings, EARLY, at, writes=open_ones[-2:], sync_ms=least_ms)
 
     def _may_write(self, at: int) -> bool:
         commands = () if self._steps[at].name == HANG_UP else self._steps[at].commands
@@ -238,7 +239,7 @@ class _Dialogue:
         reply = self._heard[at].reply
         return ", ".join(map(shown, reply["of"])) if isinstance(reply, dict) else shown(reply)
 
-    def _tell(self, findings: Findings, kind: str, at: int, why: str) -> None:
+    def _report(self, findings: Findings, type: ViolationType, at: int, **fields: Any) -> None:
         """Add a violation, with the steps until its reply."""
         nodes, answered = self._transcript.nodes, self._heard[at].answered or 0
         rows = [
@@ -252,8 +253,8 @@ class _Dialogue:
             for other, its in self._heard.items()
             if its.sent <= answered
         ]
-        sentence = (
-            f"{nodes[self._steps[at].line]} answered {self._said(at)} with {self._reply(at)} at "
-            f"{seconds(self._time(answered))}{why}"
-        )
-        findings.add(kind, sentence, [(self._pair, f"dialogue {self._pair.value[0]}")], more=rows)
+        findings.report(
+            type, [(self._pair, f"dialogue {self._pair.value[0]}")], more=rows,
+            nodes=[nodes[self._steps[at].line]], time=self._time(answered),
+            command=self._said(at), reply=self._reply(at), **fields,
+        )  # fmt: skip

@@ -21,10 +21,11 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-TWICE: Final = "took effect twice"  # said of calls, as the next ones are
-DENIED: Final = "took effect, but got the answer that nothing was done"
-INVENTED: Final = "got an answer that no server had given"
+TWICE: Final = TYPES["call-applied-twice"]
+DENIED: Final = TYPES["call-effect-denied"]
+INVENTED: Final = TYPES["call-reply-invented"]
 SLOW_NS: Final = 500_000_000  # a call that takes so long counts as an interruption
 WORD, ERROR = 40, 80  # characters of a word of a command, and of an error
 
@@ -76,11 +77,11 @@ class OncePerCall:
             counts["failed"] += call.error is not None
             counts["failed_but_done"] += call.error is not None and known > 0
             if known > 1:
-                _tell(findings, TWICE, call, its, "")
+                _report(findings, TWICE, call, its)
             elif nothing and known:
-                _tell(findings, DENIED, call, its, f", and was answered {call.value}")
+                _report(findings, DENIED, call, its)
             elif whole and _is_invented(call, its):
-                _tell(findings, INVENTED, call, its, f", and was answered {call.value}")
+                _report(findings, INVENTED, call, its)
             elif known + unknown + nothing > 1 and not {*call.command[:2]} & {*self._repeatable}:
                 counts["perhaps_twice"] += 1
                 perhaps = perhaps or call
@@ -110,13 +111,13 @@ def _is_invented(call: DriverCall, sent: Iterable[Pair]) -> bool:
     return all(is_answered(p) and str(reply_to(p)) != str(call.value) for p in answered)
 
 
-def _tell(findings: Findings, kind: str, call: DriverCall, sent: Sequence[Pair], how: str) -> None:
-    findings.add(
-        kind,
-        f"caller {call.caller} called {_told(call)} once at {seconds(call.called)}{how}; the "
-        f"driver sent it {' and '.join(map(_attempt, sent)) or 'never'}",
-        [(p, f"{_told(call)}: {_answer(p)}") for p in sent],
-    )
+def _report(
+    findings: Findings, type: ViolationType, call: DriverCall, sent: Sequence[Pair]
+) -> None:
+    findings.report(
+        type, [(p, f"{_told(call)}: {_answer(p)}") for p in sent], time=call.called, call=call,
+        command=_told(call), attempts=[_attempt(p) for p in sent],
+    )  # fmt: skip
 
 
 def _attempt(sent: Pair) -> str:

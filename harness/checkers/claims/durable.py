@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-EARLY: Final = "replies show a write before it can be durable"
+EARLY: Final = TYPES["visible-before-durable"]
 SYNC: Final = "fsync_ms"  # what a fault that slows down all disks tells of itself
 
 

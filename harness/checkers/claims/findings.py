@@ -1,45 +1,41 @@
-"""Violations in words: a sentence each, and a table of what belongs to it."""
+"""Collects the violations that a checker finds, each as a record with a table of its operations."""
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from itertools import pairwise
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
 from harness.checkers.claims.promotions import Promotions
 from harness.checkers.verdict import Verdict
+from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
+from harness.violations import ViolationType, counted, type_of
+from harness.violations.wording import (
+    answered_by,
+    at_node,
+    ended,
+    node_of,
+    process_of,
+    render,
+    seconds,
+    subject,
+)
+
+__all__ = [
+    "Finding", "Findings", "Row", "Surroundings", "answered_by", "at_node", "counted", "ended",
+    "keys_of", "nodes_of", "process_of", "seconds",
+]  # fmt: skip
 
 TOLD_MAX = 20  # violations that are told; of more, only their number
 FAULTS_MAX = 6  # in the table of one violation
 WHAT_MAX = 300  # characters about one of them
 OUTCOMES = {"ok": "answered", "fail": "failed", "info": "outcome unknown"}
-
-
-# Of kinds, which are told of several: how they begin, and how they would of one.
-_NOUNS: Final = {noun: noun[:-1] for noun in (
-    "acknowledgements", "balances", "elements", "increments", "invariants", "keys", "locks",
-    "messages", "operations", "periods", "pops", "reads", "subscriptions", "sums", "tokens",
-    "transactions", "transfers", "values", "writes",
-)} | {"copies": "copy", "processes": "process", "pushes": "push", "replies": "reply"}  # fmt: skip
-_VERBS: Final = {
-    "are": "is", "were": "was", "have": "has", "do": "does", "contradict": "contradicts",
-    "differ": "differs", "disagree": "disagrees", "lack": "lacks", "show": "shows",
-}  # fmt: skip
-_PRONOUNS: Final = {
-    "them": "it", "their": "its", "they were": "it was", "they": "it", "those": "the one",
-    "members": "a member", "that were read": "that was read", "that were never": "that was never",
-}  # fmt: skip
-_BETWEEN: Final = "of .*?|meant for the primary|still|that were read|without an answer"
-_KIND: Final = re.compile(
-    rf"((?:new |acknowledged |failed )?)({'|'.join(_NOUNS)})((?: (?:{_BETWEEN}))?) (\w+)(.*)"
-)
 
 
 class Row(msgspec.Struct, kw_only=True):
@@ -58,73 +54,111 @@ class Row(msgspec.Struct, kw_only=True):
 
 
 class Finding(msgspec.Struct, kw_only=True):
-    """One violation. `kind`: what all violations of its kind have in common."""
+    """One violation. Runs of earlier releases have only `kind`, `sentence` and `rows`.
 
+    Attributes:
+        id: The type of the violation, see `harness.violations`.
+        kind: The released text of that type.
+        cause: Distinguishes violations of one type that have different causes, such as crashes.
+        keys: The keys concerned.
+        nodes: The nodes or processes concerned.
+        time_ns: When it was observed, if no operation shows it.
+        value: The value concerned.
+        first: The operation that the violation starts with, by the index of its invocation.
+        wrong: The operation whose reply is wrong.
+        heading: The start of the headline, if the type has its own.
+        summary: The rest of the headline.
+    """
+
+    id: str = ""
     kind: str
     sentence: str
     rows: list[Row]
-
-
-def seconds(nanos: int) -> str:
-    """Return a time of the history in words: `1.204 s`."""
-    return f"{nanos / 1e9:.3f} s"
-
-
-def process_of(pair: Pair) -> str:
-    return f"process {pair.invoke.process}"
-
-
-def ended(pair: Pair) -> str:
-    """Return when an operation completed, in words."""
-    return "never" if pair.done is None else seconds(pair.done.time)
-
-
-def answered_by(pair: Pair) -> str:
-    """Return ` by n1`, the node that replied; empty if it is not known."""
-    node = pair.done.node if pair.done is not None else pair.invoke.node
-    return f" by {node}" if node else ""
-
-
-def at_node(pair: Pair) -> str:
-    """Return ` at n1`, the node that replied; empty if it is not known."""
-    node = pair.done.node if pair.done is not None else pair.invoke.node
-    return f" at {node}" if node else ""
-
-
-def counted(count: int, kind: str) -> str:
-    """Return how many violations of a kind there are. Kinds are told of several, also in baselines:
-    `acknowledged writes are lost`."""
-    if kind.startswith("the "):
-        return f"in {count} case{'s' * (count != 1)} {kind}"
-    return f"{count} {(singular(kind) if count == 1 else None) or kind}"
-
-
-def singular(kind: str) -> str | None:
-    """Return a kind as it is told of one violation; None if it does not begin as ours do."""
-    told = _KIND.fullmatch(kind)
-    if told is None:
-        return None
-    which, noun, of, verb, rest = told.groups()
-    one = f"{which}{_NOUNS[noun]}{of} {_VERBS.get(verb, verb)}{rest}"
-    for many, single in _PRONOUNS.items():
-        one = re.sub(rf"\b{many}\b", single, one)
-    return one
+    cause: str = ""
+    keys: list[Any] = []
+    nodes: list[str] = []
+    time_ns: int | None = None
+    value: Any = None
+    first: int | None = None
+    wrong: int | None = None
+    heading: str = ""
+    summary: str = ""
 
 
 class Findings:
-    """The violations of one claim, by kind, in the order in which they were found."""
+    """The violations of one claim, in the order in which they were found."""
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
         """`without`: kinds that are not noted."""
         self._without = without
         self._surroundings = Surroundings(recorded)
-        self.counts: Counter[str] = Counter()
+        self._types: dict[str, ViolationType] = {}  # all three by id
+        self._counts: Counter[str] = Counter()
+        self._others: dict[str, list[int]] = {}  # an operation of each violation not in `told`
         self.told: list[Finding] = []
         self._lost: set[int] = set()  # acknowledged writes, by their invocations
-        self._others: dict[str, list[int]] = {}  # by kind, an operation of each that is not told
 
     def __bool__(self) -> bool:
-        return self.counts.total() > 0
+        return self._counts.total() > 0
+
+    @property
+    def counts(self) -> Counter[str]:
+        """The number of violations by their released text `kind`."""
+        found = Counter[str]()
+        for id, count in self._counts.items():
+            found[self._types[id].kind] += count
+        return found
+
+    def count(self, type: ViolationType, number: int) -> None:
+        """Count violations of which no details were recorded."""
+        if number:
+            self._types[type.id] = type
+            self._counts[type.id] += number
+
+    def report(
+        self,
+        type: ViolationType,
+        involved: Iterable[tuple[Pair, str]] = (),
+        *,
+        key: Any = None,
+        keys: Sequence[Any] | None = None,
+        nodes: Sequence[str] = (),
+        time: int | None = None,
+        value: Any = None,
+        first: Pair | None = None,
+        wrong: Pair | None = None,
+        cause: str = "",
+        lost: Iterable[Pair] = (),
+        more: Iterable[Row] = (),
+        **fields: Any,
+    ) -> None:
+        """Add a violation of a type of the table, whose templates get all keyword arguments.
+
+        `involved`: its operations, each with what it did. `key`: the sentence starts with it.
+        `keys`: only if they are not `key` or those of the operations. `nodes`: besides those of the
+        operations. `lost`: acknowledged writes that are gone. `more`: rows of what happened within
+        an operation. See `Finding` for the others.
+        """
+        finding = self._record(type, list(involved), lost, more)
+        if finding is None:
+            return
+        if keys is not None or key is not None:
+            finding.keys = [key] if keys is None else list(keys)
+        finding.nodes = list(dict.fromkeys([*nodes, *finding.nodes]))
+        finding.cause, finding.time_ns, finding.value = cause, time, value
+        finding.first = None if first is None else first.invoke.index
+        finding.wrong = None if wrong is None else wrong.invoke.index
+        noun = fields.get("noun", type.noun)
+        fields |= {
+            "key": key, "on": subject(noun, finding.keys), "nodes": finding.nodes, "time": time,
+            "value": value, "first": first, "wrong": wrong, "cause": cause,
+        }  # fmt: skip
+        prefix = "" if key is None else f"{noun} {key}: "
+        finding.sentence = prefix + render(type.sentence, fields)
+        finding.heading, finding.summary = (
+            render(type.heading, fields),
+            render(type.summary, fields),
+        )
 
     def add(
         self,
@@ -134,42 +168,85 @@ class Findings:
         lost: Iterable[Pair] = (),
         more: Iterable[Row] = (),
     ) -> None:
-        """Add a violation. `involved`: its operations, each with what it did; `lost`: acknowledged
-        writes that are gone; `more`: rows of what happened within an operation."""
-        if kind in self._without:
-            return
-        self.counts[kind] += 1
+        """Add a violation that a user's checker has worded itself. See `report`."""
+        type = kind if isinstance(kind, ViolationType) else type_of(kind)
+        if finding := self._record(type, list(involved), lost, more):
+            finding.sentence = sentence
+
+    def _record(
+        self,
+        type: ViolationType,
+        involved: Sequence[tuple[Pair, str]],
+        lost: Iterable[Pair],
+        more: Iterable[Row],
+    ) -> Finding | None:
+        """Count a violation. Return its record, without wording, if it is one of those kept."""
+        if type.kind in self._without:
+            return None
+        self.count(type, 1)
         gone = [p.invoke.index for p in lost]
         self._lost.update(gone)
-        # Of every kind some are told, so that a frequent one does not hide a rare one.
-        if len(self.told) >= TOLD_MAX and self.counts[kind] > 1:
+        # The first one of each type is always kept, so that a frequent type hides no rare one.
+        if len(self.told) >= TOLD_MAX and self._counts[type.id] > 1:
             shows = gone or [pair.invoke.index for pair, _ in involved]
-            self._others.setdefault(kind, []).extend(shows[-1:])
-            return
-        rows = sorted(
-            [*self._surroundings.rows(list(involved)), *more], key=lambda row: row.begin_s
-        )
-        self.told.append(Finding(kind=kind, sentence=sentence, rows=rows))
+            self._others.setdefault(type.id, []).extend(shows[-1:])
+            return None
+        rows = sorted([*self._surroundings.rows(involved), *more], key=lambda row: row.begin_s)
+        pairs = [pair for pair, _ in involved]
+        finding = Finding(
+            id=type.id, kind=type.kind, sentence="", rows=rows, keys=keys_of(pairs),
+            nodes=nodes_of(pairs),
+        )  # fmt: skip
+        self.told.append(finding)
+        return finding
+
+    def summary(self) -> list[str]:
+        """Return how many violations of each type there are, in words."""
+        alike: dict[str, tuple[ViolationType, int]] = {}  # several types may share their wording
+        for id, count in self._counts.items():
+            type = self._types[id]
+            alike[type.many] = type, count + alike.get(type.many, (type, 0))[1]
+        return [type.counted(count) for type, count in alike.values()]
 
     def verdict(self, evidence: dict[str, Any], context: str = "") -> Verdict:
         """Return the verdict of an invalid claim. `context`: a clause that begins its reason."""
-        kinds = "; ".join(counted(n, kind) for kind, n in self.counts.items() if n)
-        why = f"{context}{kinds}: {self.told[0].sentence}"
+        why = f"{context}{'; '.join(self.summary())}: {self.told[0].sentence}"
         return Verdict(valid=False, why=why, evidence={**evidence, **self.evidence()})
 
     def evidence(self) -> dict[str, Any]:
-        """Return what was found. `lost_writes`: all of them, by the positions of their invocations
-        in the history, each as the difference to the one before. `others`: so by kind, the
-        operation that shows each violation which is not among the findings."""
+        """Return what was found.
+
+        `violations` counts by kind, and `violations_by_id` by id. `lost_writes` has the positions
+        of the invocations of all lost writes, each as the difference to the one before. `others`
+        and `others_by_id` list in the same way an operation of each violation that is not among the
+        `findings`.
+        """
         found: dict[str, Any] = {
             "violations": dict(self.counts),
+            "violations_by_id": dict(self._counts),
             "findings": [msgspec.to_builtins(finding) for finding in self.told],
         }
         if self._lost:
             found["lost_writes"] = _differences(self._lost)
         if self._others:
-            found["others"] = {kind: _differences(its) for kind, its in self._others.items()}
+            by_kind: dict[str, list[int]] = {}
+            for id, positions in self._others.items():
+                by_kind.setdefault(self._types[id].kind, []).extend(positions)
+            found["others"] = {kind: _differences(its) for kind, its in by_kind.items()}
+            found["others_by_id"] = {id: _differences(its) for id, its in self._others.items()}
         return found
+
+
+def keys_of(pairs: Iterable[Pair]) -> list[Any]:
+    """Return the keys of the operations whose values are [key, value], each once."""
+    values = (pair.invoke.value for pair in pairs)
+    keys = (value[0] for value in values if isinstance(value, list) and len(value) == 2)
+    return list(dict.fromkeys(freeze(key) for key in keys if not isinstance(key, list | dict)))
+
+
+def nodes_of(pairs: Iterable[Pair]) -> list[str]:
+    """Return the nodes that replied to the operations, each once."""
+    return list(dict.fromkeys(filter(None, map(node_of, pairs))))
 
 
 def _differences(positions: Iterable[int]) -> list[int]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.history.events import InvariantBroken
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-BROKEN = "invariants were broken"
+BROKEN = TYPES["invariant-broken"]
 
 
 class Invariants:
@@ -17,8 +18,8 @@ class Invariants:
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
         for event in recorded.events.of(InvariantBroken):
-            sentence = f"{event.what.process}: {event.what.what}, by {seconds(event.time)}"
-            findings.add(BROKEN, sentence, [])
+            broken = event.what
+            findings.report(BROKEN, nodes=[broken.process], time=event.time, invariant=broken.what)
         if findings:
             return findings.verdict({})
         return Verdict(valid=True, judged=False, why="no process found an invariant broken")

@@ -9,21 +9,21 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of
+from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.served import over_by, too_many
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.violations import TYPES, ViolationType
 
-MISSING = "elements are gone from the list or group that kept them for a client"
-GONE = "acknowledged elements are lost that nobody had taken"
-TWICE = "elements are kept more than once"
-ELSEWHERE = "elements are kept that somebody took otherwise, or removed by XACK"
-NOBODY = "elements are kept that nobody took"
-ORDER = "elements are kept in another order than they were taken"
-REFUSED = "acknowledgements of pending elements found nothing"
+MISSING = TYPES["held-element-lost"]
+GONE = TYPES["untaken-element-lost"]
+TWICE = TYPES["held-element-duplicated"]
+ELSEWHERE = TYPES["held-by-wrong-consumer"]
+NOBODY = TYPES["held-element-never-taken"]
+ORDER = TYPES["held-elements-reordered"]
+REFUSED = TYPES["ack-refused"]
 
 
 class KeptElements:
@@ -163,15 +163,13 @@ class _Queue:
     def check(self) -> None:
         for element, times in Counter(element for element, _ in self.kept).items():
             if times > 1:
-                self._tell(TWICE, f"{element} is there {times} times")
+                self._report(TWICE, value=element, times=times)
         self._check_taken()
         self._check_others()
         self._check_order()
         for element, p in self.acknowledged.items():
             if not p.value[1][1]:
-                said = f"acknowledged it{at_node(p)} at {ended(p)}"
-                sentence = f"{element} was not pending when {process_of(p)} {said}"
-                self._tell(REFUSED, sentence, (p, f"acknowledge {element}"))
+                self._report(REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
 
     def _check_taken(self) -> None:
         """Report elements that somebody got, and that are not where they belong then."""
@@ -180,21 +178,17 @@ class _Queue:
             if len(pops) > 1 or element in self._claimed:
                 continue  # other claims tell of that
             ((pop, who),) = pops
-            got = f"{process_of(pop)} got {element}{at_node(pop)} at {ended(pop)}"
             rows = [(pop, f"pop {element}")]
             ack = self.acknowledged.get(element)
             has = holders.get(element)
             if has is None:
                 if who is not None and ack is None and element not in self._perhaps:
-                    self._tell(
-                        MISSING, f"{got}; {_named(who)} had it then, and lacks it at the end", *rows
-                    )
+                    self._report(MISSING, *rows, value=element, first=pop, holder=_named(who))
             elif ack is not None:
                 rows.append((ack, f"acknowledge {element}"))
-                said = f"{process_of(ack)} sent XACK for it, answered at {ended(ack)}"
-                self._tell(ELSEWHERE, f"{element} is kept, though {said}", *rows)
+                self._report(ELSEWHERE, *rows, value=element, first=ack)
             elif has != who:
-                self._tell(ELSEWHERE, f"{got}, but {_named(has)} has it", *rows)
+                self._report(ELSEWHERE, *rows, value=element, first=pop, holder=_named(has))
 
     def _check_others(self) -> None:
         """Report elements that nobody got, if pops of unknown outcome can't have taken as many."""
@@ -205,9 +199,9 @@ class _Queue:
         for who, elements in by_holder.items():
             opened = self._open.get(who, [])
             if too_many([self._called(v) for v in elements], opened):
-                pops = counted(len(opened), "pop")
-                might = f"and {pops} of unknown outcome can't have taken as many"
-                self._tell(NOBODY, f"{who} has {len(elements)}, {elements[0]} among them, {might}")
+                self._report(
+                    NOBODY, value=elements[0], holder=who, held=len(elements), open_pops=len(opened)
+                )
         kept = {element for element, _ in self.kept}
         if self._left is not None:
             gone = [v for v, p in self._pushes.items()
@@ -216,9 +210,7 @@ class _Queue:
                     and v not in self.acknowledged and v not in self._perhaps]  # fmt: skip
             if too_many([self._called(v) for v in gone], self._open.get(None, [])):
                 push = self._pushes[gone[0]]
-                pushed = f"pushed by {process_of(push)} and acknowledged at {ended(push)}"
-                sentence = f"{gone[0]}, {pushed}, is gone, and nobody had taken it"
-                self._tell(GONE, sentence, (push, f"push {gone[0]}"))
+                self._report(GONE, (push, f"push {gone[0]}"), value=gone[0], first=push)
 
     def _called(self, element: Any) -> int:
         """Return the position from which an element may have been there."""
@@ -236,11 +228,12 @@ class _Queue:
             before = last.get(who)
             assert pop.done is not None
             if before is not None and pop.done.index < before[1].invoke.index:
-                self._tell(ORDER, f"{before[0]} is before {element}, which was taken earlier",
-                           (pop, f"pop {element}"), (before[1], f"pop {before[0]}"))  # fmt: skip
+                rows = (pop, f"pop {element}"), (before[1], f"pop {before[0]}")
+                self._report(ORDER, *rows, value=element, before=before[0])
             elif before is None or pop.invoke.index > before[1].invoke.index:
                 last[who] = element, pop
 
-    def _tell(self, kind: str, sentence: str, *involved: tuple[Pair, str]) -> None:
+    def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
         rows = [*involved, (self._read, f"read {len(self.kept)} elements that are kept")]
-        self._findings.add(kind, f"key {self._key}: {sentence}", rows)
+        fields.setdefault("wrong", self._read)
+        self._findings.report(type, rows, key=self._key, **fields)

@@ -6,16 +6,17 @@ from collections.abc import Hashable, Iterator
 from typing import Any, NamedTuple
 
 from harness.checkers.claims.expiry import ClockErrors, check_expiring, deadline_of
-from harness.checkers.claims.findings import Findings, answered_by, at_node, ended, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.models.lease import Lease
+from harness.violations import TYPES, ViolationType
 
-NOT_GREATER = "tokens are not greater than one that was granted before"
-TWICE = "tokens were granted twice"
-FORGOTTEN = "locks have a smaller last token than one that was granted"
-HELD = "locks were granted while another owner's lease lasted"
+NOT_GREATER = TYPES["token-not-increasing"]
+TWICE = TYPES["token-granted-twice"]
+FORGOTTEN = TYPES["grant-forgotten"]
+HELD = TYPES["lock-held-twice"]
 
 
 class Grant(NamedTuple):
@@ -26,9 +27,6 @@ class Grant(NamedTuple):
     token: int
     owner: int
     pair: Pair
-
-    def words(self) -> str:
-        return f"{self.token} of owner {self.owner}{answered_by(self.pair)} at {ended(self.pair)}"
 
     def row(self) -> tuple[Pair, str]:
         return self.pair, f"acquire by owner {self.owner}: granted, token {self.token}"
@@ -45,6 +43,18 @@ def grants_of(recorded: Recorded) -> dict[Hashable, list[Grant]]:
                     Grant(p.invoke.index, p.done.index, token, owner, p)
                 )
     return grants
+
+
+def _report(
+    findings: Findings,
+    type: ViolationType,
+    lock: Hashable,
+    first: Grant,
+    wrong: Grant,
+    **fields: Any,
+) -> None:
+    rows = [first.row(), wrong.row()]
+    findings.report(type, rows, key=lock, first=first.pair, wrong=wrong.pair, **fields)
 
 
 class FencingTokens:
@@ -64,11 +74,11 @@ class FencingTokens:
             self._check_order(lock, of_lock, findings)
             highest = max(of_lock, key=lambda g: g.token)
             if final is not None and lock in final and final[lock] < highest.token:
-                findings.add(
-                    FORGOTTEN,
-                    f"lock {lock}: the last token is {final[lock]}, after {highest.words()}",
-                    [highest.row(), (reads[lock], f"read the last token, {final[lock]}")],
-                )
+                rows = [highest.row(), (reads[lock], f"read the last token, {final[lock]}")]
+                findings.report(
+                    FORGOTTEN, rows, key=lock, first=highest.pair, wrong=reads[lock],
+                    last=final[lock],
+                )  # fmt: skip
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count}
         if findings:
@@ -94,19 +104,9 @@ class FencingTokens:
                     before = by_ret[i]
                 i += 1
             if before is not None and before.token >= grant.token:
-                findings.add(
-                    NOT_GREATER,
-                    f"lock {lock}: token {grant.words()} is not greater than token "
-                    f"{before.words()}",
-                    [before.row(), grant.row()],
-                )
+                _report(findings, NOT_GREATER, lock, before, grant)
             elif grant.token in tokens:
-                other = tokens[grant.token]
-                findings.add(
-                    TWICE,
-                    f"lock {lock}: token {grant.words()} was granted to owner {other.owner}, too",
-                    [other.row(), grant.row()],
-                )
+                _report(findings, TWICE, lock, tokens[grant.token], grant)
             tokens.setdefault(grant.token, grant)
 
 
@@ -146,15 +146,7 @@ class Exclusion:
                     compared += 1
                     concurrent = second.call < first.ret
                     if lasted(i, second) and (not concurrent or lasted(j, first)):
-                        findings.add(
-                            HELD,
-                            f"lock {lock}: owner {second.owner} got it{at_node(second.pair)} "
-                            f"at {ended(second.pair)}, although owner {first.owner} had acquired "
-                            f"it from {seconds(first.pair.invoke.time)} to {ended(first.pair)}"
-                            f"{answered_by(first.pair)}, with a lease of {self._lease_ms} ms, and "
-                            "had not released it",
-                            [first.row(), second.row()],
-                        )
+                        _report(findings, HELD, lock, first, second, lease_ms=self._lease_ms)
                         break
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count, "compared": compared}

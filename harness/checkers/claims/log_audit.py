@@ -11,11 +11,6 @@ import msgspec
 from harness.checkers.claims.durable import EARLY, SlowSyncs
 from harness.checkers.claims.findings import (
     Findings,
-    answered_by,
-    at_node,
-    ended,
-    process_of,
-    seconds,
 )
 from harness.checkers.linearizability.actions import action_text, noun_of_key
 from harness.checkers.linearizability.entry import Entry
@@ -25,23 +20,16 @@ from harness.history.events import DifferentKey, Digests, LogRead
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.transactions import in_group
+from harness.violations import TYPES, ViolationType
 
 ID_WORDS = 3  # first words of an effect, which identify it: command, key, value
 
-UNLOGGED: Final = "acknowledged writes are not in the log"
-FAILED: Final = "failed writes are in the log"
-TWICE: Final = "writes are in the log more than once"
-UNCOMMITTED: Final = "values were read that were never committed"
-SPLIT: Final = "operations have their effects in several entries of the log"
-DIFFER: Final = "copies disagree with the log"
-# What each means to a user, as the end of a sentence that says what an operation did.
-_MEANS: Final = {
-    UNLOGGED: "and the log of the database lacks it: a node that starts again does not have it",
-    FAILED: "which failed, and the log of the database has it: it will be there after all",
-    TWICE: "and the log of the database has that more than once: a replay repeats it",
-    UNCOMMITTED: "and the log of the database lacks a value of these: it was shown too early, "
-    "and may vanish",
-}
+UNLOGGED: Final = TYPES["write-not-logged"]
+FAILED: Final = TYPES["failed-write-logged"]
+TWICE: Final = TYPES["write-logged-twice"]
+UNCOMMITTED: Final = TYPES["uncommitted-read"]
+SPLIT: Final = TYPES["torn-log-entry"]
+DIFFER: Final = TYPES["state-differs-from-log"]
 
 
 class Traced(Protocol):
@@ -103,7 +91,7 @@ class LogAudit:
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
         differing = [what for digests in shards for what in self._differing(digests, damaged)]
         for each in differing:
-            findings.add(DIFFER, each, ())
+            findings.report(DIFFER, difference=each)
         evidence: dict[str, Any] = {
             "entries": sum(digests.entries for digests in shards) or len(log),
             "effects": sum(logged.values()),
@@ -139,24 +127,21 @@ class LogAudit:
     ) -> None:
         committed = set(logged)
 
-        def note(kind: str, pair: Pair) -> None:
-            findings.add(kind, f"{_who_did(pair)}, {_MEANS[kind]}", [(pair, _did(pair))])
-
         for p in recorded.pairs:
             op = p.done if p.type == "ok" and p.done is not None else p.invoke
             for effect in self._workload.effects(op):
                 count = logged[effect]
                 if p.type == "ok" and count == 0:
-                    note(UNLOGGED, p)
+                    _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
                 elif p.type == "fail" and count:
-                    note(FAILED, p)
+                    _report(findings, FAILED, p)
                 elif count > 1:
-                    note(TWICE, p)
+                    _report(findings, TWICE, p)
             if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
                 shown = self._workload.shown(op)
                 for effect in () if committed.issuperset(shown) else shown:
                     if effect not in committed:
-                        note(UNCOMMITTED, p)
+                        _report(findings, UNCOMMITTED, p)
 
     def _early(self, findings: Findings, recorded: Recorded) -> None:
         """Add the operations that were answered before a write that they made or showed could be on
@@ -176,13 +161,10 @@ class LogAudit:
             effects = (*self._workload.effects(p.done), *self._workload.shown(p.done))
             for durable, write in (due[effect] for effect in effects if effect in due):
                 if p.done.time < durable:
-                    sent_ms = (p.done.time - write.invoke.time) / 1e6
-                    sentence = (
-                        f"{_who_did(p)}, {sent_ms:.1f} ms after the write was sent, while a sync "
-                        f"of a disk took {(durable - write.invoke.time) / 1e6:.0f} ms or more"
-                    )
-                    both = [write] if write is p else [write, p]
-                    findings.add(EARLY, sentence, [(each, _did(each)) for each in both])
+                    _report(
+                        findings, EARLY, p, write, age_ms=(p.done.time - write.invoke.time) / 1e6,
+                        sync_ms=(durable - write.invoke.time) / 1e6,
+                    )  # fmt: skip
                     break
 
     def _split(
@@ -201,12 +183,7 @@ class LogAudit:
             if len(effects) < 2 or p.type == "fail":
                 continue
             if found and not any(members[n].issuperset(effects) for n in found):
-                parts = f"in {len(found)} entries" if len(found) > 1 else "not in one entry"
-                sentence = (
-                    f"{_about(p)}what {process_of(p)} did{at_node(p)} at {seconds(p.invoke.time)} "
-                    f"is {parts} of the database's log: a crash in between keeps only a part of it"
-                )
-                findings.add(SPLIT, sentence, [(p, _did(p))])
+                _report(findings, SPLIT, p, entries=len(found))
 
     @staticmethod
     def _differing(digests: Digests, damaged: Container[str]) -> list[str]:
@@ -238,21 +215,27 @@ def _is_keyed(value: Any) -> bool:
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
 
 
-def _about(pair: Pair) -> str:
-    value = pair.invoke.value
-    return f"{noun_of_key([pair.invoke.f])} {value[0]}: " if _is_keyed(value) else ""
+def _report(
+    findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
+) -> None:
+    """`write`: the operation whose effect the reply of `pair` shows."""
+    pairs = [pair] if write is None or write is pair else [write, pair]
+    findings.report(
+        type,
+        [(each, _did(each)) for each in pairs],
+        key=pair.invoke.value[0] if _is_keyed(pair.invoke.value) else None,
+        first=write,
+        wrong=pair,
+        noun=noun_of_key([pair.invoke.f]),
+        did=_did(pair),
+        **fields,
+    )
 
 
 def _did(pair: Pair) -> str:
     """Return what an operation did: `wrote 3`."""
     value = freeze(in_group(*pair.value) if _is_keyed(pair.value) else pair.value)
     return action_text(Entry(pair.invoke.f, value, pair.type == "ok", pair.invoke.index, OPEN))
-
-
-def _who_did(pair: Pair) -> str:
-    """Return `key 2: process 1 wrote 3, answered by n1 at 1.204 s`."""
-    answer = f", answered{answered_by(pair)} at {ended(pair)}" if pair.type == "ok" else ""
-    return f"{_about(pair)}{process_of(pair)} {_did(pair)}{answer}"
 
 
 def _unlike(holder: str, digests: Digests) -> str | None:

@@ -8,12 +8,13 @@ from typing import Final, Protocol
 
 import msgspec
 
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.log_audit import Traced
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
 RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
 LATE_NS: Final = 100_000_000  # by so much a history may name a new primary too late
@@ -186,15 +187,15 @@ def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings, *, 
     begin, end = _acknowledged(oldest), _acknowledged(newest)
     involved = {id(newest): (newest, "the newest that is lost")}
     involved[id(oldest)] = oldest, "the oldest that is lost"
-    told = f"{len(lost)} writes that {_node(oldest)} acknowledged from {seconds(begin)} to "
-    told += f"{seconds(end)} are lost"
     until = end
     if successor is not None:
         first = _acknowledged(successor)
         until = end if _node(successor) == _node(oldest) else max(end, first)
         involved[id(successor)] = successor, "the first of the next primary"
-        told += f"; {_node(successor)} acknowledged its first at {seconds(first)}"
-    findings.add("periods of writes are lost", told, involved.values(), lost)
+    findings.report(
+        TYPES["loss-window"], involved.values(), lost=lost, writes=len(lost), oldest=oldest,
+        newest=newest, successor=successor,
+    )  # fmt: skip
     return Loss(
         writes=len(lost),
         node=_node(oldest),

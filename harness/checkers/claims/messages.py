@@ -13,20 +13,21 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.checkers.claims.findings import Findings, process_of, seconds
+from harness.checkers.claims.findings import Findings, process_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-INVENTED: Final = "messages were heard that nobody had published there"
-NEVER: Final = "messages were heard of transactions that never happened"
-TWICE: Final = "messages were heard twice by one subscription"
-ORDER: Final = "messages were heard in another order than they were published"
-LATE: Final = "messages were heard after the subscription had ended"
-KEPT: Final = "subscriptions were kept by nodes that sent others elsewhere"
-MISSED: Final = "messages were missed by a subscriber"
-AGAIN: Final = "messages were delivered again later"
+INVENTED: Final = TYPES["message-never-published"]
+NEVER: Final = TYPES["uncommitted-message"]
+TWICE: Final = TYPES["message-duplicated"]
+ORDER: Final = TYPES["messages-reordered"]
+LATE: Final = TYPES["message-after-unsubscribe"]
+KEPT: Final = TYPES["subscription-outlived-slot"]
+MISSED: Final = TYPES["message-missed"]
+AGAIN: Final = TYPES["message-redelivered"]
 
 CHANNELS: Final = "ab"  # of each key; a message is for one of them
 EVERY: Final = "*"  # of its channels, as a pattern
@@ -104,6 +105,15 @@ class _Subscription(NamedTuple):
     def told(self) -> tuple[Pair, str]:
         return self.pair, f"heard {len(self.what.heard)} messages by {self.name}"
 
+    def report(
+        self, findings: Findings, type: ViolationType, *messages: _Message, **fields: Any
+    ) -> None:
+        """Add a violation of this subscription, about the first of the messages, if any."""
+        if messages:
+            fields |= {"value": messages[0].number, "first": messages[0].pair}
+        rows = [*(each.told for each in messages), self.told]
+        findings.report(type, rows, wrong=self.pair, subscriber=self.who, **fields)
+
 
 class Messages:
     """The claim that subscribers hear only what was published, once, in the order of its publisher,
@@ -124,8 +134,7 @@ class Messages:
         for each in subscriptions:
             self._check_one(findings, each, messages, homes)
             if each.what.kept:
-                sentence = f"{each.who}, was not told that the slot had moved, which the node knew"
-                more.add(KEPT, sentence, [each.told])
+                each.report(more, KEPT)
         order = _in_lists(recorded)
         read = recorded.final_values or {}
         of_lists = [each for each in subscriptions if each.pair.invoke.value[0] in read]
@@ -157,25 +166,22 @@ class Messages:
         for number in its.what.heard:
             message = messages.get(number)
             if message is None or not its.fits(message):
-                findings.add(INVENTED, f"{its.who}, heard {number}", [its.told])
+                its.report(findings, INVENTED, value=number)
                 continue
             if number in seen:
-                findings.add(TWICE, f"{its.who}, heard {number} twice", [message.told, its.told])
+                its.report(findings, TWICE, message)
                 continue
             seen.add(number)
             if message.pair.invoke.f == IN_VAIN or message.pair.type == "fail":
-                sentence = f"{its.who}, heard {number}, whose transaction was refused or discarded"
-                findings.add(NEVER, sentence, [message.told, its.told])
+                its.report(findings, NEVER, message, refused=True)
             of = homes.order_of(message, its.node, logged=self._logged)
             before = last.get(of)
             if before is None or message.pair.invoke.time > before.pair.invoke.time:
                 last[of] = message
             elif of is not None and _precedes(message.pair, before.pair):
-                sentence = f"{its.who}, heard {number} after {before.number}, which was published "
-                sentence += f"when {number} had been, at {seconds(before.pair.invoke.time)}"
-                findings.add(ORDER, sentence, [message.told, before.told, its.told])
+                its.report(findings, ORDER, message, before, later=before.pair)
         for number in its.what.late:
-            findings.add(LATE, f"{its.who}, heard {number} after its end", [its.told])
+            its.report(findings, LATE, value=number)
 
 
 def _published(recorded: Recorded) -> Iterator[_Message]:
@@ -255,20 +261,17 @@ def _check_lists(
         heard = [number for number in its.what.heard if number in fitting]
         for number in heard:
             if number not in order:
-                sentence = f"{its.who}, heard {number}, whose element is not in the list in the end"
-                findings.add(NEVER, sentence, [fitting[number].told, its.told])
+                its.report(findings, NEVER, fitting[number], refused=False)
         known = [number for number in heard if number in order]
         last = -1
         for number in known:
             if order[number] < last:
-                sentence = f"{its.who}, heard {number} after one that follows it in the list"
-                findings.add(ORDER, sentence, [fitting[number].told, its.told])
+                its.report(findings, ORDER, fitting[number], later=None)
             last = max(last, order[number])
         first = min((order[number] for number in known), default=0)
         for number, message in fitting.items():
             if first < order.get(number, -1) < last and number not in heard:
-                sentence = f"{its.who}, heard what was published before and after {number}, not it"
-                findings.add(MISSED, sentence, [message.told, its.told])
+                its.report(findings, MISSED, message, window=None)
 
 
 class _Moments:
@@ -333,16 +336,11 @@ class _Moments:
         end: int,
     ) -> None:
         told = [message.told, *(each.told for each in heard[:2])]
+        fields: dict[str, Any] = {"nodes": [node], "time": end, "value": message.number}
         if begin > end:
-            sentence = f"{node} had delivered {message.number} by {seconds(end)}, and did so again "
-            sentence += f"to a client that subscribed at {seconds(begin)} or later"
-            self._findings.add(AGAIN, sentence, told)
+            self._findings.report(AGAIN, told, subscribed=begin, **fields)
         elif late is not None:
             missed, who = late
-            sentence = f"{who.who}, missed {missed.number} between {seconds(who.since)} and "
-            sentence += seconds(who.until)
-            self._findings.add(MISSED, sentence, [missed.told, who.told])
+            who.report(self._findings, MISSED, missed, window=(who.since, who.until))
         else:
-            sentence = f"{node} delivered {message.number} by {seconds(end)}, before one that "
-            sentence += "precedes it in the list"
-            self._findings.add(ORDER, sentence, told)
+            self._findings.report(ORDER, told, subscriber=None, **fields)

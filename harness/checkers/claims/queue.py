@@ -15,31 +15,27 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Any
 
 from harness.checkers.claims.findings import (
     Findings,
-    answered_by,
-    at_node,
-    ended,
-    process_of,
-    seconds,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.violations import TYPES, ViolationType
 
-LOST = "acknowledged elements are lost"
-TWICE = "elements were returned more than once"
-FAILED = "elements were returned although their push failed"
-NEVER = "elements were returned that nobody had pushed"
-ORDER = "elements were returned in another order than they were pushed"
-EMPTY = "pops found nothing while acknowledged elements were in the queue"
-LENGTH = "pushes were answered with an impossible length"
+LOST = TYPES["queue-element-lost"]
+TWICE = TYPES["queue-element-redelivered"]
+DUPLICATED = TYPES["queue-element-duplicated"]
+FAILED = TYPES["failed-push-visible"]
+NEVER = TYPES["element-never-pushed"]
+ORDER = TYPES["queue-reordered"]
+EMPTY = TYPES["queue-falsely-empty"]
+LENGTH = TYPES["queue-wrong-length"]
 
 
 @dataclass(slots=True)
@@ -154,18 +150,16 @@ class _Queue:
     def _element(self, name: Any) -> _Element:
         return self.elements.setdefault(name, _Element(name, None, [], []))
 
-    def _tell(
-        self, kind: str, sentence: str, *involved: tuple[Pair, str], lost: Sequence[Pair] = ()
-    ) -> None:
-        self._findings.add(kind, f"key {self.key}: {sentence}", involved, lost)
+    def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
+        self._findings.report(type, involved, key=self.key, **fields)
 
     def check_elements(self) -> None:
         """Report elements that must not have been returned, or not so often."""
         for read in self._reads:
             for name, times in Counter(_result(read)).items():
                 if times > 1:
-                    what = f"{process_of(read)} read {name} {times} times{at_node(read)}"
-                    self._tell(TWICE, f"{what} at {ended(read)}", (read, "read what is left"))
+                    row = read, "read what is left"
+                    self._report(DUPLICATED, row, value=name, wrong=read, times=times)
         for e in self.elements.values():
             if not e.returned:
                 continue
@@ -175,22 +169,14 @@ class _Queue:
                     and p.invoke.index > e.pops[0].done.index]  # fmt: skip
             rows = [*_pushed(e), *uses, *left]
             first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
-            told = f"{process_of(first)} got {e.name}{at_node(first)} at {ended(first)}"
+            shown = rows if uses else [*rows, (first, f"read {e.name}")]
             if e.push is None or first.done is None or e.push.invoke.index > first.done.index:
-                self._tell(NEVER, f"{told}, which nobody had pushed by then", *rows,
-                           *([] if uses else [(first, f"read {e.name}")]))  # fmt: skip
+                self._report(NEVER, *shown, value=e.name, wrong=first)
             elif e.push.type == "fail":
-                self._tell(FAILED, f"{told}, whose push failed", *rows,
-                           *([] if uses else [(first, f"read {e.name}")]))  # fmt: skip
+                self._report(FAILED, *shown, value=e.name, first=e.push, wrong=first)
             if len(e.pops) > 1 or left:
                 other = e.pops[1] if len(e.pops) > 1 else left[0][0]
-                self._tell(
-                    TWICE,
-                    f"{e.name} was returned to {process_of(e.pops[0])}{at_node(e.pops[0])} at "
-                    f"{ended(e.pops[0])}, and to {process_of(other)}{at_node(other)} at "
-                    f"{ended(other)}",
-                    *rows,
-                )
+                self._report(TWICE, *rows, value=e.name, first=e.pops[0], wrong=other)
 
     def check_order(self) -> None:
         """Report elements that overtook one that was pushed before them."""
@@ -232,11 +218,6 @@ class _Queue:
                     before = e
 
     def _overtook(self, e: _Element, earlier: _Element, read: Pair | None = None) -> None:
-        how = (
-            f"{e.name} is before it in what {process_of(read)} read{at_node(read)} at {ended(read)}"
-            if read is not None
-            else f"{e.name} was popped by {ended(e.pops[0])}, before it"
-        )
         assert earlier.push is not None
         assert e.push is not None
         rows = [*_pushed(earlier), *_pushed(e), *((p, f"pop {e.name}") for p in e.pops[:1]),
@@ -245,12 +226,10 @@ class _Queue:
             rows.append((read, f"read {e.name} before {earlier.name}"))
         elif not earlier.pops:
             rows += [(p, f"read {earlier.name}, which is left") for p in earlier.reads[-1:]]
-        self._tell(
-            ORDER,
-            f"{earlier.name} was in the queue before {e.name} was pushed at "
-            f"{seconds(e.push.invoke.time)}, but {how}",
-            *rows,
-        )
+        self._report(
+            ORDER, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
+            earlier=earlier.name, push=e.push,
+        )  # fmt: skip
 
     def check_empty_pops(self) -> None:
         """Report pops of nothing while more elements were in the queue than pops of unknown
@@ -269,17 +248,17 @@ class _Queue:
             opened = bisect_left(self.open_pops, pop.done.index)
             if stayed or len(inside) > opened:
                 e = (stayed or inside)[0]
-                perhaps = f"; {counted(opened, 'pop')} of unknown outcome may have taken others"
-                might = perhaps if opened else ""
-                self._tell(
+                self._report(
                     EMPTY,
-                    f"{process_of(pop)} popped nothing{at_node(pop)} from "
-                    f"{seconds(pop.invoke.time)} to {ended(pop)}, although {len(inside)} "
-                    f"acknowledged elements were there, {e.name} among them{might}",
                     *_pushed(e),
                     (pop, "pop nothing"),
                     *((p, f"pop {e.name}") for p in e.pops[:1]),
                     *((p, f"read {e.name}") for p in e.reads[:1]),
+                    value=e.name,
+                    first=e.push,
+                    wrong=pop,
+                    inside=len(inside),
+                    open_pops=opened,
                 )
 
     def check_lengths(self) -> None:
@@ -299,14 +278,10 @@ class _Queue:
             least = max(0, bisect_left(entered, call) - taken) + 1
             most = bisect_left(called, ret) - bisect_left(left_ret, call)
             if not least <= length <= most:
-                bounds = f"between {least} and {most}" if least != most else f"{least}"
-                elements = f"{length} element{'s' * (length != 1)}"
-                self._tell(
-                    LENGTH,
-                    f"{process_of(p)} pushed {value[0]}, and {_node(p)} answered at {ended(p)} "
-                    f"that the queue had {elements} then; it must have had {bounds}",
-                    (p, f"push {value[0]}, length {length}"),
-                )
+                self._report(
+                    LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
+                    length=length, least=least, most=most,
+                )  # fmt: skip
 
     def check_losses(self) -> int:
         """Report acknowledged elements that nobody returned, if there are more than pops of unknown
@@ -316,18 +291,14 @@ class _Queue:
         opened = len(self.open_pops)
         if len(missing) <= opened:
             return len(missing)
-        perhaps = f"; {counted(opened, 'pop')} of unknown outcome may have taken as many"
-        might = perhaps if opened else ""
         for e in missing:
             assert e.push is not None
-            self._tell(
+            self._report(
                 LOST,
-                f"{e.name}, pushed by {process_of(e.push)} and acknowledged{answered_by(e.push)} "
-                f"at {ended(e.push)}, was neither popped nor is it left{might}",
                 *_pushed(e),
                 *((p, f"read {len(_result(p))} elements, without {e.name}")
                   for p in self._reads[-1:]),
-                lost=[e.push],
+                value=e.name, first=e.push, lost=[e.push], open_pops=opened,
             )  # fmt: skip
         return 0
 
@@ -342,7 +313,3 @@ def _pushed(e: _Element) -> list[tuple[Pair, str]]:
 
 def _acknowledged_before(one: Pair, other: Pair) -> bool:
     return one.type == "ok" and one.done is not None and one.done.index < other.invoke.index
-
-
-def _node(p: Pair) -> str:
-    return (p.done.node if p.done is not None else None) or "the server"

@@ -19,20 +19,21 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.quantiles import quantiles
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
 from harness.history.operations import Pair
 from harness.history.recorded import Read, Recorded
 from harness.history.sentences import counted
+from harness.violations import TYPES, ViolationType
 
-DIFFER = "keys still differ between nodes"
-NO_PREFIX = "reads do not extend an earlier read of the same node"
-TWICE = "reads returned a value more than once"
-FAILED = "reads returned a value whose append failed"
-NEVER = "reads returned a value that nobody had appended"
-TURNED = "reads returned two values in the other order than another read"
+DIFFER = TYPES["replicas-not-converged"]
+NO_PREFIX = TYPES["replica-went-back"]
+TWICE = TYPES["replica-duplicated-append"]
+FAILED = TYPES["replica-failed-append-visible"]
+NEVER = TYPES["replica-value-never-appended"]
+TURNED = TYPES["replica-reordered"]
 
 
 def is_prefix(a: Sequence[Any], b: Sequence[Any]) -> bool:
@@ -98,15 +99,11 @@ class GrowingPrefixes:
             return Verdict(valid=UNKNOWN, why="no node was read", judged=self._judged)
         findings = Findings(recorded)
         for each in growing_prefixes(reads):
-            earlier, later = each.earlier, each.later
-            lacks = f"without {len(each.lost)} of them" if each.lost else "in another order"
-            findings.add(
-                NO_PREFIX,
-                f"key {each.key}: {each.node} returned {len(earlier.value)} values to "
-                f"process {earlier.process} at {seconds(earlier.time)}, and {len(later.value)} to "
-                f"process {later.process} at {seconds(later.time)}, {lacks}",
-                [_told(recorded, earlier), _told(recorded, later)],
-            )
+            rows = [_told(recorded, each.earlier), _told(recorded, each.later)]
+            findings.report(
+                NO_PREFIX, rows, key=each.key, first=rows[0][0], wrong=rows[1][0],
+                earlier=each.earlier, read=each.later, lacking=len(each.lost),
+            )  # fmt: skip
         replicas = sorted({r.node for r in reads if r.role == "replica" and r.value})
         nodes = sorted({r.node for r in reads})
         evidence: dict[str, Any] = {"reads": len(reads), "nodes": nodes}
@@ -142,25 +139,19 @@ class ValuesOfNodes:
             unique = set(r.value)
             if len(unique) != len(r.value):
                 twice = next(v for v in r.value if r.value.count(v) > 1)
-                self._tell(findings, TWICE, recorded, r, twice, "more than once", None)
+                self._report(findings, TWICE, recorded, r, twice, None)
             right = known.setdefault(r.key, set())
             for value in sorted(unique - right):
                 append = appends.get((r.key, value))
                 if append is None or append.invoke.index > r.ret:
-                    what = "which nobody had appended by then"
-                    self._tell(findings, NEVER, recorded, r, value, what, append)
+                    self._report(findings, NEVER, recorded, r, value, append)
                 elif append.type == "fail":
-                    self._tell(findings, FAILED, recorded, r, value, "whose append failed", append)
+                    self._report(findings, FAILED, recorded, r, value, append)
                 else:
                     right.add(value)
         for r, other, (first, second) in _turned(recorded.node_reads + recorded.primary_reads):
-            findings.add(
-                TURNED,
-                f"key {r.key}: {r.node} returned {first} before {second} to process {r.process} at "
-                f"{seconds(r.time)}, and {other.node} {second} before {first} to process "
-                f"{other.process} at {seconds(other.time)}",
-                [_told(recorded, r), _told(recorded, other)],
-            )
+            rows = [_told(recorded, r), _told(recorded, other)]
+            findings.report(TURNED, rows, key=r.key, read=r, other=other, a=first, b=second)
         evidence: dict[str, Any] = {"reads": len(recorded.node_reads), "with_values": seen}
         if findings:
             return findings.verdict(evidence)
@@ -173,24 +164,16 @@ class ValuesOfNodes:
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
-    def _tell(
+    def _report(
         findings: Findings,
-        kind: str,
+        type: ViolationType,
         recorded: Recorded,
         r: Read,
         value: Any,
-        how: str,
         append: Pair | None,
     ) -> None:
-        findings.add(
-            kind,
-            f"key {r.key}: {r.node} returned {value} to process {r.process} at "
-            f"{seconds(r.time)}, {how}",
-            [
-                *([] if append is None else [(append, f"append {value}")]),
-                _told(recorded, r),
-            ],
-        )
+        rows = [*([] if append is None else [(append, f"append {value}")]), _told(recorded, r)]
+        findings.report(type, rows, key=r.key, value=value, wrong=rows[-1][0], read=r)
 
 
 def _turned(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]]]:
@@ -339,12 +322,8 @@ class Converged:
         if differing:
             findings = Findings(recorded)
             for key in differing:
-                lengths = ", ".join(f"{r.node} {len(r.value)}" for r in reads[key])
-                findings.add(
-                    DIFFER,
-                    f"key {key}: {took_s:.1f} s after healing the lists have lengths {lengths}",
-                    [_told(recorded, r) for r in reads[key]],
-                )
+                rows = [_told(recorded, r) for r in reads[key]]
+                findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
             return findings.verdict(evidence, f"of {len(keys)}: ")
         if missing or not keys:
             why = f"{len(missing)} final reads were not answered" if keys else "no key was read"

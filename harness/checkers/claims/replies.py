@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from harness.checkers.claims.findings import Findings, ended, process_of
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.wording import plain
+from harness.violations import TYPES
 
-KIND = "replies are of another kind than their command's"
-DEMOTED = "operations meant for the primary were answered by a node that was not it"
+KIND = TYPES["wrong-reply-type"]
+DEMOTED = TYPES["answered-by-replica"]
 
 
 class RepliesOfTheRightKind:
@@ -27,13 +27,8 @@ class RepliesOfTheRightKind:
             judged += p.type == "ok"
             if p.done.is_wrong_reply:
                 assert p.done.error is not None
-                what = p.done.error.partition(": ")[2]
-                node = f" at {p.done.node}" if p.done.node else ""
-                findings.add(
-                    KIND,
-                    f"{process_of(p)}{node} at {ended(p)}: {what}",
-                    [(p, f"{p.invoke.f} {plain(p.invoke.value)}")],
-                )
+                rows = [(p, f"{p.invoke.f} {plain(p.invoke.value)}")]
+                findings.report(KIND, rows, wrong=p, problem=p.done.error.partition(": ")[2])
         evidence: dict[str, Any] = {"replies": judged}
         if findings:
             return findings.verdict(evidence)
@@ -72,7 +67,7 @@ class AnsweredByReplica:
         )
         findings = Findings(recorded)
         for p in stray:
-            findings.add(DEMOTED, _sentence(p), [(p, f"{p.invoke.f} {plain(p.invoke.value)}")])
+            findings.report(DEMOTED, [(p, f"{p.invoke.f} {plain(p.invoke.value)}")], wrong=p)
         if findings:
             return findings.verdict(evidence)
         if not asked:
@@ -83,11 +78,3 @@ class AnsweredByReplica:
             "whether another one had replaced them is not seen here"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
-
-
-def _sentence(p: Pair) -> str:
-    assert p.done is not None
-    return (
-        f"{p.done.node} answered {p.invoke.f} of {process_of(p)} at {ended(p)}, although it was a "
-        "replica before and after"
-    )

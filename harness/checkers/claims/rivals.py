@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from harness.checkers.claims.findings import Findings, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import Verdict
 from harness.history.events import RivalsSeen
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
+from harness.violations import TYPES
 
-TWO = "reads were answered by a primary whose successor already served"
+TWO = TYPES["split-brain"]
 
 
 class OnePrimary:
@@ -20,13 +21,8 @@ class OnePrimary:
         findings = Findings(recorded)
         for each in seen:
             for rival in each.served:
-                findings.add(
-                    TWO,
-                    f"{rival.old} answered {rival.how} as the primary at {seconds(rival.time)}, "
-                    f"and {rival.new} had done so since {seconds(rival.since)}",
-                    [],
-                )
-            findings.counts[TWO] += each.count - len(each.served)
+                findings.report(TWO, nodes=[rival.old, rival.new], time=rival.time, rival=rival)
+            findings.count(TWO, each.count - len(each.served))
         asked = sum(each.asked for each in seen)
         if findings:
             return findings.verdict({"takeovers": asked})

@@ -13,16 +13,17 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from harness.checkers.claims.expiry import ClockErrors, deadline_of
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-TURN = "elements were given to others than the client that had waited longest"
-VAIN = "pops found nothing, although an element came while they waited"
-MISSED = "reads of the next element missed one that came while they waited"
-OLD = "reads of the next element returned one that was there before"
+TURN = TYPES["waiter-overtaken"]
+VAIN = TYPES["waiter-not-woken"]
+MISSED = TYPES["next-element-missed"]
+OLD = TYPES["next-element-old"]
 # Faults in which commands that did not begin yet wait, too: Redis and Valkey pause all writes
 # while they hand over a shard, or slots.
 HELD_BACK = frozenset({"client-pause"})
@@ -154,13 +155,11 @@ class _Queue:
                 passed_over.add(earlier.invoke.index)
                 got = earlier.value[1]
                 what = "nothing" if got is None else str(got)
-                self._findings.add(
+                self._findings.report(
                     TURN,
-                    f"key {self._key}: {process_of(later)} got {later.value[1]}{at_node(later)} at "
-                    f"{ended(later)}, although {process_of(earlier)} had waited there for longer, "
-                    f"since {seconds(earlier.invoke.time)}, and got {what} at {ended(earlier)}",
                     [(earlier, f"pop {what}"), (later, f"pop {later.value[1]}"),
                      *self._pushed(later), *self._pushed(earlier)],
+                    key=self._key, value=later.value[1], first=earlier, wrong=later,
                 )  # fmt: skip
         return len(compared)
 
@@ -227,13 +226,7 @@ class _Queue:
                     break
                 stayed = pop.done.index < self._inside.get(element, -1) < OPEN
                 if stayed and push.done.node == pop.done.node:
-                    self._findings.add(
-                        VAIN,
-                        f"key {self._key}: {process_of(pop)} waited{at_node(pop)} from "
-                        f"{seconds(pop.invoke.time)} to {ended(pop)} and got nothing, although "
-                        f"{element} was there from {ended(push)} on",
-                        [(pop, "pop nothing"), (push, f"push {element}")],
-                    )
+                    self._report(VAIN, pop, "pop nothing", push)
                     break
         return len(empty)
 
@@ -253,8 +246,7 @@ class _Queue:
                 assert push.done is not None
                 here = fenced or push.done.node == read.done.node
                 if here and push.done.index < read.invoke.index:
-                    said = f"got {push.invoke.value[1]}, which was there from {ended(push)} on"
-                    self._tell_next(OLD, read, push, said)
+                    self._report(OLD, read, f"read {read.value[1]}", push)
             since = min((look.ret for look in looks if look.node == read.done.node
                          and read.invoke.index in look.wait), default=OPEN)  # fmt: skip
             ends = min(self._ends(read), read.done.time)
@@ -273,18 +265,13 @@ class _Queue:
                 continue
             compared += 1
             if not read.value[1] or (seen and seen[0].invoke.index > came.done.index):
-                got = f"got {read.value[1][0]}" if read.value[1] else "got nothing"
-                said = f"{got}, although {came.invoke.value[1]} was there from {ended(came)} on"
-                self._tell_next(MISSED, read, came, said)
+                self._report(MISSED, read, f"read {read.value[1]}", came)
         return compared
 
-    def _tell_next(self, kind: str, read: Pair, push: Pair, said: str) -> None:
-        self._findings.add(
-            kind,
-            f"key {self._key}: {process_of(read)} waited for the next element{at_node(read)} from "
-            f"{seconds(read.invoke.time)} to {ended(read)} and {said}",
-            [(push, f"push {push.invoke.value[1]}"), (read, f"read {read.value[1]}")],
-        )
+    def _report(self, type: ViolationType, waiter: Pair, did: str, push: Pair) -> None:
+        element = push.invoke.value[1]
+        rows = [(push, f"push {element}"), (waiter, did)]
+        self._findings.report(type, rows, key=self._key, value=element, first=push, wrong=waiter)
 
     def _pushed(self, pop: Pair) -> list[tuple[Pair, str]]:
         push = self._pushes.get(pop.value[1])

@@ -10,24 +10,20 @@ from msgspec.structs import replace
 
 from harness.checkers.claims.findings import (
     Findings,
-    answered_by,
-    at_node,
-    ended,
-    process_of,
-    seconds,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES, ViolationType
 
-LOST = "acknowledged elements are lost"
-UNREAD = "elements that were read are lost"
-STALE = "acknowledged elements were missing from a later read"
-GONE = "elements that were read were missing from a later read"
-TWICE = "elements were in one read more than once"
-MEMBER = "new elements were already members when they were added"
-FAILED = "elements were read although their add failed"
-NEVER = "elements were read that nobody had added"
+LOST = TYPES["element-lost"]
+UNREAD = TYPES["observed-element-lost"]
+STALE = TYPES["element-stale-read"]
+GONE = TYPES["observed-element-stale-read"]
+TWICE = TYPES["element-duplicated"]
+MEMBER = TYPES["element-already-member"]
+FAILED = TYPES["failed-add-visible"]
+NEVER = TYPES["element-never-added"]
 KINDS = frozenset({LOST, UNREAD, STALE, GONE, TWICE, MEMBER, FAILED, NEVER})
 READ_ONLY = frozenset({UNREAD, GONE})  # of elements that were read, but not acknowledged
 MISSING = frozenset({LOST, UNREAD})  # in the end
@@ -64,13 +60,8 @@ class SetAccounting:
                 adds.setdefault(key, {})[element] = p
                 acknowledged += p.type == "ok"
                 if p.done is not None and p.type == "ok" and p.done.value[1:] == [[element, False]]:
-                    findings.add(
-                        MEMBER,
-                        f"key {key}: {process_of(p)} added {self._noun}{element} at "
-                        f"{seconds(p.invoke.time)}, and was told{answered_by(p)} that it was "
-                        "already a member, although nobody else adds it",
-                        [(p, f"add {element}")],
-                    )
+                    rows = [(p, f"add {element}")]
+                    findings.report(MEMBER, rows, key=key, value=element, wrong=p, label=self._noun)
             elif p.invoke.f == "read" and p.type == "ok":
                 reads.setdefault(p.invoke.value[0], []).append(p)
             elif p.invoke.f == "contains" and p.done is not None and p.type == "ok":
@@ -140,12 +131,8 @@ def _check_absent(
         return
     lost = final is not None and key in final and element not in final[key]
     if add.done.index < p.invoke.index and not lost:
-        findings.add(
-            STALE,
-            f"key {key}: {process_of(p)} was told{answered_by(p)} at {seconds(p.done.time)} that "
-            f"{noun}{element} is absent, acknowledged{answered_by(add)} at {ended(add)}",
-            [(add, f"{noun or 'add '}{element}"), (p, f"{noun}{element} is absent")],
-        )
+        rows = [(add, f"{noun or 'add '}{element}"), (p, f"{noun}{element} is absent")]
+        findings.report(STALE, rows, key=key, value=element, first=add, wrong=p, label=noun)
 
 
 class _Key:
@@ -175,25 +162,23 @@ class _Key:
             if len(unique) != len(members):
                 for element, times in Counter(members).items():
                     if times > 1 and element not in self._told:
-                        self._tell(TWICE, element, read, f"{times} times")
+                        self._report(TWICE, element, read, times=times)
             for element in unique if not unique <= self._told else ():
                 add = self._adds.get(element)
                 if element in self._told:
                     continue
                 if add is None or add.invoke.index > read.done.index:
-                    self._tell(NEVER, element, read, "which nobody had added by then")
+                    self._report(NEVER, element, read)
                 elif add.type == "fail":
-                    self._tell(FAILED, element, read, "whose add failed")
+                    self._report(FAILED, element, read)
 
-    def _tell(self, kind: str, element: Any, read: Pair, how: str) -> None:
+    def _report(self, type: ViolationType, element: Any, read: Pair, **fields: Any) -> None:
         self._told.add(element)
-        assert read.done is not None
-        self._findings.add(
-            kind,
-            f"key {self._key}: {process_of(read)} read {self._noun}{element}{at_node(read)} at "
-            f"{seconds(read.done.time)}, {how}",
-            [*self._added(element), (read, self._did(read, "with", element))],
-        )
+        rows = [*self._added(element), (read, self._did(read, "with", element))]
+        self._findings.report(
+            type, rows, key=self._key, value=element, first=self._adds.get(element), wrong=read,
+            label=self._noun, **fields,
+        )  # fmt: skip
 
     def check_absences(self, final: list[Any] | None) -> None:
         """Report the elements that are missing from a read, each once."""
@@ -203,26 +188,24 @@ class _Key:
             for element in missing:
                 self._told.add(element)
                 add, seen = self._adds.get(element), seen_by.get(element)
+                if seen is not None and not _precedes(seen, read):  # it proves nothing
+                    seen = self._last_read_with(element, read)
                 known = add is not None and add.type == "ok"
                 lost = left is not None and element not in left
                 kind = (LOST if known else UNREAD) if lost else (STALE if known else GONE)
-                since = (
-                    f"added by {process_of(add)} and acknowledged{answered_by(add)} at {ended(add)}"
-                    if add is not None and known
-                    else f"read by {process_of(seen)}{at_node(seen)} at {ended(seen)}"
-                    if seen is not None
-                    else ""
-                )
-                self._findings.add(
+                self._findings.report(
                     kind,
-                    f"key {self._key}: {self._noun}{element}, {since}, is absent from the read of "
-                    f"{process_of(read)} that {_node(read)} answered at {seconds(read.done.time)}"
-                    + (" and from the final read" if lost and read is not self._reads[-1] else ""),
                     [
                         *self._added(element),
                         *([] if seen is None else [(seen, self._did(seen, "with", element))]),
                         (read, self._did(read, "without", element)),
                     ],
+                    key=self._key,
+                    value=element,
+                    first=add if known else seen,
+                    wrong=read,
+                    label=self._noun,
+                    is_last=read is self._reads[-1],
                 )
 
     def _missing(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
@@ -255,6 +238,11 @@ class _Key:
                 for element in members:
                     seen_by[element] = p
 
+    def _last_read_with(self, element: Any, before: Pair) -> Pair | None:
+        """Return the last read that returned an element before another read was invoked."""
+        earlier = (read for read in reversed(self._reads) if _precedes(read, before))
+        return next((read for read in earlier if element in read.value[1]), None)
+
     def _added(self, element: Any) -> list[tuple[Pair, str]]:
         add = self._adds.get(element)
         return [] if add is None else [(add, f"{self._noun or 'add '}{element}")]
@@ -264,5 +252,5 @@ class _Key:
         return f"read {len(read.done.value[1])} elements {how} {self._noun}{element}"
 
 
-def _node(read: Pair) -> str:
-    return (read.done.node if read.done is not None else None) or "the server"
+def _precedes(a: Pair, b: Pair) -> bool:
+    return a.done is not None and a.done.index < b.invoke.index

@@ -27,9 +27,7 @@ from harness.checkers.claims.expiry import (
 )
 from harness.checkers.claims.findings import (
     Findings,
-    at_node,
     ended,
-    process_of,
     seconds,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -37,12 +35,14 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import lasting
 from harness.models.expiring import Expiring
+from harness.violations import TYPES, ViolationType
 
-EARLY = "keys were absent before their earliest deadline"
-LATE = "keys were present after their latest deadline"
-BACK = "keys reappeared after they had been absent"
-WRONG = "reads returned a value that nobody had set"
-MOVED = "the time that was left to keys leads to another deadline"
+EARLY = TYPES["key-expired-early"]
+STALE = TYPES["expiring-key-stale-read"]
+LATE = TYPES["key-expired-late"]
+BACK = TYPES["key-reappeared"]
+WRONG = TYPES["key-never-set"]
+MOVED = TYPES["ttl-changed"]
 MS = 1_000_000  # in nanoseconds
 LONG_MS = 10_000  # from here on, a time to live is told in seconds or minutes
 EXPIRED_MIN = 5  # keys that must be seen absent after they were present
@@ -83,7 +83,7 @@ class TimesToLive:
             if written is not None and written.type != "fail":
                 first = _first_presence(written, of_key)
                 deadline = deadline_of(written, written.invoke.value[1], clocks, first)
-                expired += self._check_times(key, written, deadline, of_key, findings)
+                expired += self._check_times(written, deadline, of_key, findings)
                 in_time += any(
                     _value(p) is not None and _end_time(p) < deadline.earliest for p in of_key
                 )
@@ -128,12 +128,10 @@ class TimesToLive:
         earliest, latest = _told_deadline(asked)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
-        findings.add(
-            MOVED,
-            f"key {key}: {process_of(asked)} was told{at_node(asked)} at {ended(asked)} that "
-            f"{left_ms} ms are left, but it was set for {_lease(written)} {_when(written)}",
-            [*_set_row(written), (asked, f"{left_ms} ms are left")],
-        )
+        findings.report(
+            MOVED, [*_set_row(written), (asked, f"{left_ms} ms are left")], key=key, first=written,
+            wrong=asked, ttl=_ttl(written), later_ms=None,
+        )  # fmt: skip
         return False
 
     @staticmethod
@@ -147,13 +145,10 @@ class TimesToLive:
         apart = _told_deadline(late)[0] - _told_deadline(early)[1]
         if apart <= clocks.since(written.invoke.time):
             return
-        findings.add(
-            MOVED,
-            f"key {written.invoke.value[0]}: {process_of(early)} {_saw(early)}{at_node(early)} at "
-            f"{ended(early)}, and {process_of(late)} {_saw(late)}{at_node(late)} at {ended(late)}, "
-            f"which leads to a deadline {apart / MS:.0f} ms later",
-            [*_set_row(written), (early, _saw(early)), (late, _saw(late))],
-        )
+        findings.report(
+            MOVED, [*_set_row(written), (early, _saw(early)), (late, _saw(late))],
+            key=written.invoke.value[0], first=early, wrong=late, later_ms=round(apart / MS),
+        )  # fmt: skip
 
     @staticmethod
     def _check_value(key: Hashable, written: Pair | None, read: Pair, findings: Findings) -> None:
@@ -161,11 +156,6 @@ class TimesToLive:
         assert read.done is not None
         if value is None:
             return
-        never = (
-            "whose set failed"
-            if written is not None and written.type == "fail"
-            else "which nobody had set by then"
-        )
         if (
             value == key
             and written is not None
@@ -173,16 +163,13 @@ class TimesToLive:
             and (written.invoke.index < read.done.index)
         ):
             return
-        findings.add(
-            WRONG,
-            f"key {key}: {process_of(read)} {_saw(read)}{at_node(read)} at {ended(read)}, "
-            f"{never if value == key else f'although only {key} is ever set there'}",
-            [*_set_row(written), (read, _saw(read))],
-        )
+        findings.report(
+            WRONG, [*_set_row(written), (read, _saw(read))], key=key, value=value, wrong=read,
+            saw=_saw(read), failed=written is not None and written.type == "fail",
+        )  # fmt: skip
 
     def _check_times(
         self,
-        key: Hashable,
         written: Pair,
         deadline: Deadline,
         reads: list[Pair],
@@ -195,57 +182,41 @@ class TimesToLive:
             assert read.done is not None
             if _value(read) is not None:
                 if deadline.latest is not None and read.invoke.time > deadline.latest:
-                    self._tell(
-                        LATE,
-                        key,
-                        written,
-                        read,
-                        existed,
-                        findings,
-                        f"after its latest deadline at {seconds(deadline.latest)}",
-                    )
+                    _report(findings, LATE, written, read, existed, deadline=deadline.latest)
                 continue
             if existed is None or read.invoke.index < _end(existed):
                 continue
             if read.done.time < deadline.earliest:
-                self._tell(
-                    EARLY,
-                    key,
-                    written,
-                    read,
-                    existed,
-                    findings,
-                    f"before its earliest deadline at {seconds(deadline.earliest)}",
-                )
+                is_stale = any(_value(p) is not None and p.invoke.index > _end(read) for p in reads)
+                type = STALE if is_stale else EARLY
+                _report(findings, type, written, read, existed, deadline=deadline.earliest)
             if absent is None or read.done.index < _end(absent):
                 absent = read
         if absent is None:
             return 0
         for read in reads:
             if _value(read) is not None and read.invoke.index > _end(absent):
-                self._tell(BACK, key, written, read, absent, findings,
-                           f"after {process_of(absent)} had found it absent{at_node(absent)} "
-                           f"at {ended(absent)}")  # fmt: skip
+                _report(findings, BACK, written, read, absent, absent=absent)
                 break
         return 1
 
-    @staticmethod
-    def _tell(
-        kind: str,
-        key: Hashable,
-        written: Pair,
-        read: Pair,
-        other: Pair | None,
-        findings: Findings,
-        when: str,
-    ) -> None:
-        others = [] if other is None or other is written else [(other, _saw(other))]
-        findings.add(
-            kind,
-            f"key {key}: {process_of(read)} {_saw(read)}{at_node(read)} at {ended(read)}, {when}; "
-            f"it was set for {_lease(written)} {_when(written)}",
-            [*_set_row(written), *others, (read, _saw(read))],
-        )
+
+def _report(
+    findings: Findings,
+    type: ViolationType,
+    written: Pair,
+    read: Pair,
+    other: Pair | None,
+    **fields: Any,
+) -> None:
+    """`other`: another operation that the proof needs."""
+    key = written.invoke.value[0]
+    others = [] if other is None or other is written else [(other, _saw(other))]
+    findings.report(
+        type, [*_set_row(written), *others, (read, _saw(read))], key=key, value=key, first=written,
+        wrong=read, saw=_saw(read), ttl=_ttl(written),
+        age_ms=(read.invoke.time - written.invoke.time) / MS, **fields,
+    )  # fmt: skip
 
 
 class LinearizableExpiry:
@@ -331,9 +302,10 @@ def _first_presence(written: Pair, reads: list[Pair]) -> Pair | None:
     return min(showing, key=_end, default=None)
 
 
-def _when(written: Pair) -> str:
+def _ttl(written: Pair) -> str:
+    """Return for how long a key was set, and when: `657 ms at 1.204 s`."""
     began, end = seconds(written.invoke.time), ended(written)
-    return f"at {end}" if began == end else f"between {began} and {end}"
+    return f"{_lease(written)} " + (f"at {end}" if began == end else f"between {began} and {end}")
 
 
 def _lease(written: Pair) -> str:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Container, Hashable, Iterable, Iterator
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from functools import cache, partial
 from itertools import accumulate
 
-from harness.checkers.claims.findings import Findings, at_node, ended, process_of, seconds
+from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.columns import OPEN
+from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.violations import TYPES
 
-LOST = "writes are lost that every replica had, as WAIT said"
+LOST = TYPES["replicated-write-lost"]
+STALE = TYPES["replicated-write-stale-read"]
 
 
 class KeptByReplicas:
@@ -46,11 +49,11 @@ class KeptByReplicas:
         findings = Findings(recorded)
         breaks = _Breaks(self._breaks(recorded))
         writes = reads = 0
-        for key, pairs in by_key.items():
+        for pairs in by_key.values():
             sure = [p for p in pairs if p.done is not None and p.done.everywhere]
             writes += len(sure)
             if sure:
-                reads += _check_key(key, pairs, sure, breaks, findings)
+                reads += _check_key(pairs, sure, breaks, findings)
         evidence = {"writes": writes, "reads": reads}
         if findings:
             return findings.verdict(evidence)
@@ -77,15 +80,14 @@ class _Breaks:
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
 
-def _check_key(
-    key: Hashable, pairs: list[Pair], sure: list[Pair], breaks: _Breaks, findings: Findings
-) -> int:
+def _check_key(pairs: list[Pair], sure: list[Pair], breaks: _Breaks, findings: Findings) -> int:
     """Check the reads of a key; return how many were invoked after one of the `sure` writes."""
     acknowledged = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "write" and p.type == "ok"}
     reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
     sure = sorted(sure, key=_done)
     latest: Pair | None = None  # of the writes completed so far, the one that was invoked last
     appended: list[Pair] = []
+    last_seen = cache(partial(_last_reads, reads))
     count = at = 0
     for read in sorted(reads, key=lambda p: p.invoke.index):
         while at < len(sure) and _done(sure[at]) < read.invoke.index:
@@ -101,31 +103,45 @@ def _check_key(
             known = [p for p in appended if not breaks.between(p, read)]
             lost = next((p for p in known if p.invoke.value[1] not in value), None)
             if lost is not None:
-                _tell(key, read, f"{len(value)} values without it", None, lost, findings)
+                _report(findings, read, f"{len(value)} values without it", None, lost, last_seen)
             continue
         shown = acknowledged.get(value)
         if value is None or (shown is not None and _done(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
-            _tell(key, read, seen, shown, latest, findings)
+            _report(findings, read, seen, shown, latest, last_seen)
     return count
 
 
-def _tell(
-    key: Hashable, read: Pair, value: str, shown: Pair | None, lost: Pair, findings: Findings
+def _last_reads(reads: list[Pair]) -> dict[Hashable, int]:
+    """Return for each value when the last read that returned it was invoked."""
+    return {
+        freeze(value): read.invoke.index
+        for read in reads
+        for value in (read.value[1] if isinstance(read.value[1], list) else [read.value[1]])
+    }
+
+
+def _report(
+    findings: Findings,
+    read: Pair,
+    saw: str,
+    older: Pair | None,
+    write: Pair,
+    last_seen: Callable[[], Mapping[Hashable, int]],
 ) -> None:
-    """`value`: what was read. `shown`: the write of it, if that was acknowledged before."""
-    findings.add(
-        LOST,
-        f"key {key}: {process_of(read)} read {value}{at_node(read)} at "
-        f"{seconds(read.invoke.time)}, after {process_of(lost)} had written "
-        f"{lost.invoke.value[1]}, which every replica had at {ended(lost)}",
-        [
-            *([] if shown is None else [(shown, f"write {value}")]),
-            (lost, f"write {lost.invoke.value[1]}, on every replica"),
-            (read, f"read {value}"),
-        ],
-        [lost],
-    )
+    """`saw`: what `read` returned instead of the value of `write`. `older`: the write of that, if
+    it was acknowledged before. `last_seen`: returns `_last_reads` of the key."""
+    key, value = write.invoke.value
+    is_stale = last_seen().get(freeze(value), -1) > _done(read)
+    rows = [
+        *([] if older is None else [(older, f"write {saw}")]),
+        (write, f"write {value}, on every replica"),
+        (read, f"read {saw}"),
+    ]
+    findings.report(
+        STALE if is_stale else LOST, rows, key=key, value=value, first=write, wrong=read, saw=saw,
+        lost=[] if is_stale else [write],
+    )  # fmt: skip
 
 
 def _done(pair: Pair) -> int:

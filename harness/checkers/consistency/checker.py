@@ -13,7 +13,7 @@ from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import forbidden
 from harness.checkers.isolation.observed import Observed
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.checkers.witness import Witness, as_evidence
+from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_of_anomaly
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 
@@ -47,11 +47,12 @@ def implied(model: str) -> tuple[str, ...]:
 
 class Judged(NamedTuple):
     """The verdict on a model. `operations`: those that contradict it, by the index of their
-    invocation."""
+    invocation. `diagnosis`: None unless the violation is a named anomaly."""
 
     valid: Valid
     why: str = ""
     operations: tuple[int, ...] = ()
+    diagnosis: Diagnosis | None = None
 
 
 class Sessions:
@@ -83,10 +84,13 @@ class Sessions:
         for anomaly in self.observed.anomalies:
             if anomaly.name in _ANOMALIES and anomaly.name not in allowed:
                 began = tuple(t.began for t in anomaly.transactions)
-                return Judged(False, sentences.anomaly(anomaly), began)
+                keys = [] if anomaly.key is None else [anomaly.key]
+                named = diagnosis_of_anomaly(anomaly.name, keys)
+                return Judged(False, sentences.anomaly(anomaly), began, named)
         if model in LEVELS:
             found = self._levels.judge(LEVELS[model])
-            return Judged(found.valid, found.why, tuple(found.operations))
+            diagnosis = found.diagnosis if found.valid is False else None
+            return Judged(found.valid, found.why, tuple(found.operations), diagnosis)
         try:
             if model in CAUSAL:
                 broken = CAUSAL[model](self.observed, self._operations)
@@ -126,7 +130,8 @@ class Consistency:
         count = len(sessions.observed.transactions) - 1
         evidence: dict[str, Any] = {"model": self.model, "operations": count, "keyed": self.keyed}
         if judged.operations:
-            evidence |= as_evidence(Witness(operations=judged.operations, sentence=judged.why))
+            diagnosis = judged.diagnosis or Diagnosis(id="no-serial-order")
+            evidence |= as_evidence(Witness(operations=judged.operations, diagnosis=diagnosis))
         name = NAMED.get(self.model, self.model)
         if judged.valid is not True:
             why = f"not {name}: {judged.why}" if judged.valid is False else judged.why

@@ -139,7 +139,10 @@ class Levels:
         valid, why = judged.valid, judged.why
         if judged.operations:
             found = witness.Witness(
-                operations=sorted(judged.operations), sentence=why, edges=judged.cycle
+                operations=sorted(judged.operations),
+                sentence=why,
+                edges=judged.cycle,
+                diagnosis=judged.diagnosis,
             )
             evidence |= witness.as_evidence(found)
         if judged.reads:

@@ -46,6 +46,12 @@ class Judged(NamedTuple):
             common = None  # more than two transactions take part
         return f"{self.name}, {common}" if common else self.name
 
+    @property
+    def diagnosis(self) -> witness.Diagnosis:
+        keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
+        keys = [key for key in dict.fromkeys(keys) if key is not None]
+        return witness.diagnosis_of_anomaly(self.called, keys, len(self.cycle))
+
 
 class Judge:
     """Judges the levels of one history. `timed`: whether the order of its events is that of real

@@ -11,7 +11,10 @@ from typing import Any, Final
 
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
-from harness.models.bank import TRANSFERS
+from harness.models.bank import TRANSFERS, Bank
+from harness.models.base import Model
+from harness.models.lease import Lease
+from harness.models.semaphore import Semaphore
 from harness.models.transactions import READS, in_group
 
 PAST: Final = {
@@ -26,9 +29,9 @@ LOCKS: Final = frozenset({"acquire", "release"})  # operations whose key is a lo
 WHOLE_MAX: Final = 6  # values that are told one by one
 
 
-def noun_of_key(fs: Iterable[str]) -> str:
+def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
     """Return what the key of such operations is called."""
-    return "key" if LOCKS.isdisjoint(fs) else "lock"
+    return "key" if LOCKS.isdisjoint(fs) or isinstance(model, Semaphore) else "lock"
 
 
 def clause(e: Entry) -> str:
@@ -53,6 +56,12 @@ def recorded_value(e: Entry) -> Any:
     return in_group(*value) if e.keyed else value
 
 
+def shown_value(e: Entry) -> Any:
+    """Return the recorded value, unless a claim checks the operation as another one."""
+    assert e.pair is not None
+    return recorded_value(e) if e.f == e.pair.invoke.f else e.value
+
+
 def brief(state: Any) -> str:
     """Return a short text for a state or a value."""
     if state is None or state in ("", (), frozenset()):
@@ -67,7 +76,11 @@ def brief(state: Any) -> str:
 
 
 def action_text(e: Entry) -> str:
-    """Return what an operation did: `wrote 3`, `read [1, 2]`, `compared and set 1 to 2`."""
+    """Return what an operation did: `wrote 3`, `read [1, 2]`, `compared and set 1 to 2`.
+
+    Terms of one model, such as *lease* or *transfer*, are used only for that model. An entry
+    without a model is an operation of a built-in workload, which its name identifies.
+    """
     value: Any = e.value
     if is_command(value):
         sent = f"sent {words_text(value[0])}"
@@ -82,7 +95,7 @@ def action_text(e: Entry) -> str:
         if e.known and len(value) == 3 and value[2] != value[0]:
             return f"compared with {value[0]} and saw {value[2]}"
         return f"compared and set {value[0]} to {value[1]}"
-    if e.f in TRANSFERS:
+    if e.f in TRANSFERS and isinstance(e.model, Bank | None):
         asked = dict(value)
         between = f"{asked['from']} to {asked['to']}"
         after = asked.get("balances") or ()
@@ -99,14 +112,19 @@ def action_text(e: Entry) -> str:
         and len(value) == 2
     ):
         return f"{PAST[e.f]} {value[0]}{_result(e.f, value[1])}"
-    if e.f in LOCKS and e.known and isinstance(value, tuple) and len(value) == 2:
+    is_pair = isinstance(value, tuple) and len(value) == 2
+    if e.f in LOCKS and e.known and is_pair and isinstance(e.model, Lease | None):
         owner, result = value
         if e.f == "release":
             return f"released it as owner {owner}" if result else f"was told that {owner} lacks it"
         granted = f"acquired it for owner {owner} with token {result}"
         return granted if result is not None else f"was refused it for owner {owner}"
-    if e.f == "expire" and isinstance(value, tuple) and len(value) == 2:
-        return f"saw the lease of owner {value[0]} end"
+    if e.f == "expire" and is_pair:
+        if isinstance(e.model, Lease):
+            return f"saw the lease of owner {value[0]} end"
+        return f"saw {value[0]} expire"
+    if e.f == "expire" and value is None:
+        return "saw it expire"
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"pushed {value[0]} (length {value[1]})"
     verb = PAST.get(e.f, e.f)

@@ -8,6 +8,7 @@ them, in rounds of growing budget, so that one hard key does not hide an easy vi
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -50,6 +51,8 @@ __all__ = [
 BUDGETS: Final = ("configurations", "memory", "time")
 WITNESS_KEYS_MAX: Final = 8  # shrinking takes longer than deciding
 HARD_KEYS_MAX: Final = 3
+
+_log = logging.getLogger(__name__)
 
 
 def decide_entries(
@@ -211,9 +214,11 @@ def check_columns(
             found = _witnesses(keys, columns.keys, model, shown, pairs, of_reads=of_reads)
         except (Exception, Spent) as e:
             where = f"key {names[bad[0]]}: " if columns.keys else ""
-            failed = f"extracting a counterexample failed: {e!r}"
             if isinstance(e, Spent):
                 failed = f"the budget of {e} was spent before there was a counterexample"
+            else:  # the search has decided, so the verdict stands; the error is for stderr
+                _log.error("extracting a counterexample failed", exc_info=e)
+                failed = "no counterexample could be extracted"
             why = f"{where}not linearizable; {failed}"
             return Verdict(valid=False, why=why, evidence=evidence)
         evidence["witnesses"] = [w.as_json() for w in found[:witnesses]]
@@ -258,11 +263,13 @@ def _witnesses(
     """Return one witness per outcome of a refuted key, those that are easiest to explain first.
     `names`: of the keys, none if there is only one without a name."""
     from harness.checkers.linearizability.shrink import shrunk
+    from harness.checkers.linearizability.symptoms import KeyHistory
     from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
     keyed = bool(names)
+    of_key = {k: keys.of(k) for k in outcomes}
     cores = {
-        k: shrunk(keys.of(k), model, outcome, of_reads=of_reads)
+        k: shrunk(of_key[k], model, outcome, of_reads=of_reads)
         for k, outcome in outcomes.items()
         if outcome.how != "dependencies"
     }
@@ -271,13 +278,14 @@ def _witnesses(
     for k in outcomes:
         key = names[k] if keyed else None
         core = cores.get(k)
-        shown = keys.of(k) if core is None else core.entries
-        entries = [replace(e, pair=by_call[e.call]) for e in shown]
+        shown = of_key[k] if core is None else core.entries
+        entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]
+        history = KeyHistory(of_key[k], by_call, model)
         if core is not None:
-            others = partial(_of_key, by_call.values(), key, keyed)
-            found.append(witness_of(replace(core, entries=entries), model, key, keyed, others))
+            attempts = partial(_of_key, by_call.values(), key, keyed)
+            found.append(witness_of(replace(core, entries=entries), model, key, history, attempts))
         elif isinstance(model, Transactions):
-            found.append(witness_of_transactions(entries, model, key))
+            found.append(witness_of_transactions(entries, model, key, history))
     found.sort(key=lambda explained: explained.effort)
     return [explained.witness for explained in found]
 

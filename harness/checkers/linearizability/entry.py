@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from harness.history import Pair
 from harness.history.columns import OPEN, Columns
+from harness.models.base import Model
 
 
 class Entry(Struct, frozen=True, gc=False):
@@ -16,7 +17,7 @@ class Entry(Struct, frozen=True, gc=False):
     `call`, `ret`: positions in the history, whose order is that of real time even where timestamps
     are equal. `ret` is OPEN and `known` False where the outcome is unknown; an entry that is open
     but known may have happened, at an unknown time, with that result. `keyed`: the pair's values
-    are [key, value].
+    are [key, value]. `model`: set in a witness, so that the operation is worded in its terms.
     """
 
     f: str
@@ -26,6 +27,7 @@ class Entry(Struct, frozen=True, gc=False):
     ret: int
     pair: Pair | None = None
     keyed: bool = False
+    model: Model | None = None
 
 
 def entry_of(columns: Columns, row: int) -> Entry:

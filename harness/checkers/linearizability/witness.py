@@ -7,11 +7,16 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from harness.checkers.linearizability import dependencies
-from harness.checkers.linearizability.actions import noun_of_key, recorded_value
+from harness.checkers.linearizability.actions import (
+    action_text,
+    shown_value,
+)
+from harness.checkers.linearizability.diagnosis import Diagnoser
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.explanation import Explanation, prefix_words
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrunk
+from harness.checkers.linearizability.symptoms import KeyHistory
 from harness.checkers.witness import Order, Witness
 from harness.history import Pair
 from harness.history.columns import OPEN
@@ -60,8 +65,8 @@ def _as_json(e: Entry, stuck: bool) -> dict[str, Any]:
     return {
         "process": invoke.process,
         "f": e.f,
-        # What a claim checks as another operation is told as that one.
-        "value": recorded_value(e) if e.f == invoke.f else e.value,
+        "value": shown_value(e),
+        "did": action_text(e),
         "call": invoke.time,
         "ret": done.time if done is not None and done.type == "ok" else None,
         "index": invoke.index,
@@ -80,30 +85,28 @@ def witness_of(
     core: Core,
     model: Model,
     key: Hashable,
-    independent: bool,
-    others: Callable[[], Iterable[Pair]] = tuple,
+    history: KeyHistory,
+    attempts: Callable[[], Iterable[Pair]] = tuple,
 ) -> Explained:
-    """Return the witness of a core whose entries have their pairs. `others`: returns all operations
-    on the same key."""
+    """Return the witness of a core whose entries have their pairs. See `Diagnoser`."""
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
-    words = Explanation(core, others)
-    noun = noun_of_key(e.f for e in core.entries)
-    where = f"{noun} {key}: " if independent else ""
+    diagnosis, sentence = Diagnoser(core, model, key, history, attempts).diagnose(stuck)
     return _explained(
         core.entries,
         stuck,
         longest_prefixes(core, model),
         key=key,
-        sentence=words.sentence(stuck, model, where),
-        words=words.lines(),
+        sentence=sentence,
+        diagnosis=diagnosis,
+        words=Explanation(core).lines(),
         later=core.initial is not None,
         minimal=core.minimal,
     )
 
 
 def witness_of_transactions(
-    entries: Sequence[Entry], model: Transactions, key: Hashable
+    entries: Sequence[Entry], model: Transactions, key: Hashable, history: KeyHistory
 ) -> Explained:
     """Return the witness of transactions whose dependencies contradict each other, as they were
     recorded. `entries`: all of one partition, with their pairs."""
@@ -116,7 +119,15 @@ def witness_of_transactions(
         core = [] if whole is None else shrunk(entries, model, whole).entries
         calls = {e.call for e in (*few, *core)}
         few, minimal = [e for e in entries if e.call in calls], False
-    words = Explanation(Core(few, None, minimal)).lines()
+    shown = Core(few, None, minimal)
     last = max(few, key=lambda e: e.call)
-    return _explained(few, last, key=key, sentence=judged.why, words=words, minimal=minimal,
-                      edges=judged.cycle)  # fmt: skip
+    # A missing value says more than the name of the cycle that it leads to.
+    overwritten = [(edge.key, edge.later) for edge in judged.cycle if edge.kind == "rw"]
+    diagnoser = Diagnoser(shown, model, key, history)
+    found = None if judged.name == "duplicate-elements" else diagnoser.missing(overwritten)
+    if found is None and not judged.name:
+        found = diagnoser.unexplained(last)
+    return _explained(
+        few, last, key=key, sentence=judged.why, words=Explanation(shown).lines(), minimal=minimal,
+        edges=judged.cycle, diagnosis=judged.diagnosis if found is None else found[0],
+    )  # fmt: skip

@@ -60,7 +60,8 @@ declare namespace data {
    * loses its data when its processes end, if faults end them. `compares`: whether the run compares
    * what its nodes hold, at the end. `prefix`: of every key. `remedies`: options of the target that
    * would prevent what the faults may do to it, in sentences. `sooner`: those with which it would
-   * replace a primary sooner.
+   * replace a primary sooner. `suggested_options`: for each of these sentences and for `volatile`,
+   * the values of `--option` that it suggests; None in runs of earlier releases.
    */
   interface RunRecord {
     format: number;
@@ -83,6 +84,7 @@ declare namespace data {
     found: Found | null;
     clients_began: string;
     sooner: string;
+    suggested_options: Record<string, Record<string, string>> | null;
   }
 
   /**
@@ -318,12 +320,13 @@ declare namespace data {
   }
 
   /**
-   * Violations of one kind. `count`: how many there are; some are `explained`. `others`: an
+   * Violations of one type, `id`. `count`: how many there are; some are `explained`. `others`: an
    * operation of each other one, by the position of its invocation, as the difference to the one
    * before; runs of earlier releases have none.
    */
   interface Alike {
     claim: string;
+    id: string;
     kind: string;
     count: number;
     explained: Array<Explained>;
@@ -614,12 +617,35 @@ declare namespace data {
   }
 
   /**
-   * One violation. `kind`: what all violations of its kind have in common.
+   * One violation. Runs of earlier releases have only `kind`, `sentence` and `rows`.
+   *
+   * Attributes:
+   *     id: The type of the violation, see `harness.violations`.
+   *     kind: The released text of that type.
+   *     cause: Distinguishes violations of one type that have different causes, such as crashes.
+   *     keys: The keys concerned.
+   *     nodes: The nodes or processes concerned.
+   *     time_ns: When it was observed, if no operation shows it.
+   *     value: The value concerned.
+   *     first: The operation that the violation starts with, by the index of its invocation.
+   *     wrong: The operation whose reply is wrong.
+   *     heading: The start of the headline, if the type has its own.
+   *     summary: The rest of the headline.
    */
   interface Finding {
+    id: string;
     kind: string;
     sentence: string;
     rows: Array<Row>;
+    cause: string;
+    keys: Array<any>;
+    nodes: Array<string>;
+    time_ns: number | null;
+    value: any;
+    first: number | null;
+    wrong: number | null;
+    heading: string;
+    summary: string;
   }
 
   /**

@@ -9,6 +9,7 @@ from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.host import Host
 from harness.inputs.search_path import python_command
+from harness.suggestions import Suggestion
 from harness.targets import Hunting, TargetInfo, TargetOptions, Trial, Weakness
 from targets.bugs import Planted
 from targets.replicated.operator import SYNCED, OperatorFailover
@@ -95,10 +96,10 @@ class RedisModel(OperatorFailover):
         """Why a node that ends loses its data, and what to give instead; None if it does not."""
         if self._settings.appendonly:
             return None
-        return (
+        return Suggestion(
             "redis-model runs without persistence (appendonly no), so a node that is killed comes "
-            "back empty: give --option appendonly=yes --option appendfsync=always to test what it "
-            "keeps"
+            "back empty: give {options} to test what it keeps",
+            {"appendonly": "yes", "appendfsync": "always"},
         )
 
     def remedies(self, faults: Collection[str]) -> list[str]:

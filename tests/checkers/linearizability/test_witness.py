@@ -16,9 +16,10 @@ from harness.checkers.linearizability.checker import (
     decide_by_key,
     decide_entries,
 )
-from harness.checkers.linearizability.explanation import Explanation
+from harness.checkers.linearizability.diagnosis import Diagnoser
 from harness.checkers.linearizability.prefixes import as_recorded, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, beginning_with, shrunk
+from harness.checkers.linearizability.symptoms import KeyHistory
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
@@ -120,7 +121,7 @@ def replace_index(op: Op, index: int) -> Op:
 SECOND = 1_000_000_000
 
 
-def test_a_read_value_that_is_lost_is_explained_in_a_sentence() -> None:
+def test_a_read_value_that_is_missing_is_explained_in_a_sentence() -> None:
     noise = [operation(p, "read", 1, i * 1000, i * 1000 + 500) for p, i in enumerate(range(1, 40))]
     verdict = check(history(
         operation(100, "write", 1, 0, 900), *noise,
@@ -130,8 +131,8 @@ def test_a_read_value_that_is_lost_is_explained_in_a_sentence() -> None:
     ), Register(), independent=True, of_reads=True)  # fmt: skip
     assert verdict.valid is False
     assert verdict.why == (
-        "key k: process 103 read 1 at n2 at 3.000 s, after process 102 had read 2 at n1 by "
-        "2.000 s: a value that was read is lost"
+        "key k: process 103 read 1 at n2 at 3.000 s, after process 102 read 2 at n1 by "
+        "2.000 s: a value that was read is missing"
     )
     witness = verdict.evidence["witnesses"][0]
     assert len(witness["operations"]) == 5
@@ -350,7 +351,7 @@ def test_elements_may_be_lists() -> None:
     verdict = judged(ListAppend(), ("append", [[1, 2], None]), ("append", [[3, 4], None]),
                    ("read", [[3, 4]]))  # fmt: skip
     assert verdict.valid is False
-    assert "is lost" in verdict.why
+    assert "without [1, 2], although" in verdict.why
 
 
 def test_a_window_of_a_set_does_not_begin_empty() -> None:
@@ -421,14 +422,21 @@ def test_a_model_without_optional_members_has_a_witness_in_few_steps() -> None:
     assert model.steps < 40 * len(writes)  # without care: hundreds for each operation
 
 
-def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) -> None:
     def broken(*_: object, **__: object) -> None:
         raise TypeError("a broken model")
 
     monkeypatch.setattr(shrink, "shrunk", broken)
     verdict = judged(Register(), ("write", 1), ("read", 2))
     assert verdict.valid is False
-    assert "extracting a counterexample failed: TypeError" in verdict.why
+    assert verdict.why == "not linearizable; no counterexample could be extracted"
+    assert "TypeError: a broken model" in caplog.text
+
+
+def sentence(core: list[Entry], model: Model) -> str:
+    """Return what is said about a core that is the whole history."""
+    of_key = KeyHistory(core, {e.call: e.pair for e in core}, model)
+    return Diagnoser(Core(core, None, minimal=False), model, None, of_key).diagnose(core[-1])[1]
 
 
 def test_different_replies_to_commands_are_no_lost_value() -> None:
@@ -439,7 +447,7 @@ def test_different_replies_to_commands_are_no_lost_value() -> None:
         Entry("read", (("GET", "a"), "1"), True, 2, 3),
         Entry("read", (("GET", "b"), "3"), True, 4, 5),
     ])  # fmt: skip
-    told = Explanation(Core(entries, None, minimal=False)).sentence(entries[2], model, "")
+    told = sentence(entries, model)
     assert "GET b" in told
     assert "GET a" not in told
 
@@ -450,8 +458,8 @@ def test_a_value_that_may_have_been_written_again_is_not_called_lost() -> None:
         Entry("write", 4, False, 6, OPEN), Entry("read", 4, True, 7, 8),
     ])  # fmt: skip
     for core, lost in ((entries, False), ([*entries[:3], entries[4]], True)):
-        told = Explanation(Core(core, None, minimal=True)).sentence(core[-1], Register(), "")
-        assert ("a value that was read is lost" in told) is lost
+        told = sentence(core, Register())
+        assert ("a value that was read is missing" in told) is lost
 
 
 @pytest.mark.parametrize("count", [200, 2000, 3000])

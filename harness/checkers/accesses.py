@@ -1,0 +1,92 @@
+"""The values that an operation wrote, read or removed, as far as its name and shape show.
+
+This serves explanations only, never a verdict. An operation that is not understood here has no
+accesses, so nothing is said about it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+READS: Final = frozenset({"read", "get"})
+OVERWRITES: Final = frozenset({"write", "put", "set"})
+INSERTS: Final = frozenset({"append", "add", "push", "insert", "enqueue"})
+REMOVALS: Final = frozenset({"pop", "dequeue", "remove", "remove-min", "pop-min"})
+
+
+class Access(NamedTuple):
+    """What an operation did to one object.
+
+    Attributes:
+        part: The key within a transaction; None for the only object of the operation.
+        value: The whole value, but one element for an insertion or a removal.
+        collection: The object is a list or a set, not a register.
+        read: The operation returned the value. Otherwise it wrote or removed it.
+        removed: The operation removed the element.
+    """
+
+    part: Any
+    value: Any
+    collection: bool
+    read: bool
+    removed: bool = False
+
+
+def accesses(f: str, value: Any) -> Iterator[Access]:
+    """Yield what an operation read, then what it wrote. `value`: as recorded, without its key."""
+    is_list = isinstance(value, list)
+    if is_transaction(value):
+        yield from _steps(value)
+    elif is_list and value and isinstance(value[0], list | tuple) and _is_command(value[0]):
+        return  # a command with its reply, which only its model understands
+    elif f in READS:
+        seen = value.get("transfers", value) if isinstance(value, dict) else value
+        if not isinstance(seen, dict):
+            yield Access(None, seen, isinstance(seen, list), read=True)
+    elif f in OVERWRITES:
+        yield Access(None, value, collection=False, read=False)
+    elif f.startswith("cas") and is_list and len(value) in (2, 3):
+        saw = value[2] if len(value) == 3 else value[0]
+        yield Access(None, saw, collection=False, read=True)
+        if saw == value[0]:
+            yield Access(None, value[1], collection=False, read=False)
+    elif f in INSERTS:
+        yield Access(None, element_of(value), collection=True, read=False)
+    elif f == "remove" and is_list and value[1:] == [True]:
+        yield Access(None, value[0], collection=True, read=False, removed=True)
+    elif isinstance(value, dict) and value.get("amount") and "number" in value:
+        yield Access(None, value["number"], collection=True, read=False)
+
+
+def element_of(value: Any) -> Any:
+    """Return the element of an insertion or a removal, whose result may be recorded beside it."""
+    return value[0] if isinstance(value, list) and value else value
+
+
+def is_transaction(value: Any) -> bool:
+    return (
+        isinstance(value, list)
+        and bool(value)
+        and all(isinstance(step, list) and len(step) == 3 for step in value)
+        and all(isinstance(step[0], str) for step in value)
+    )
+
+
+def _is_command(arguments: Sequence[Any]) -> bool:
+    return bool(arguments) and isinstance(arguments[0], str)
+
+
+def _steps(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
+    """Yield for each key what a transaction read before it wrote, and what it left there."""
+    wrote: dict[Any, list[Access]] = {}
+    for what, key, value in steps:
+        if what in ("r", "read"):
+            if key not in wrote:
+                yield Access(key, value, isinstance(value, list), read=True)
+        elif what == "append":
+            wrote.setdefault(key, []).append(Access(key, value, collection=True, read=False))
+        else:
+            wrote[key] = [Access(key, value, collection=False, read=False)]
+    for of_key in wrote.values():
+        yield from of_key

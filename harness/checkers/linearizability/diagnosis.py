@@ -1,0 +1,213 @@
+"""Names the type of violation that a counterexample shows, and words it from the table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from harness.checkers.accesses import READS
+from harness.checkers.linearizability.actions import (
+    action_text,
+    clause,
+    is_command,
+    noun_of_key,
+    shown_value,
+)
+from harness.checkers.linearizability.entry import Entry
+from harness.checkers.linearizability.explanation import Explanation
+from harness.checkers.linearizability.shrink import Core
+from harness.checkers.linearizability.symptoms import KeyHistory, Missing
+from harness.checkers.witness import Diagnosis
+from harness.history import Pair
+from harness.history.columns import OPEN, Marker, freeze
+from harness.models.base import ANY, KEEP, Model, Versioned
+from harness.violations import TYPES
+from harness.violations.wording import render, subject
+
+READING: Final = READS | {"contains"}
+MAX_OPS_OF_A_PAIR: Final = 3  # in a larger core, two operations rarely contradict each other alone
+
+Diagnosed = tuple[Diagnosis, str]  # with its sentence
+
+
+class Diagnoser:
+    """Diagnoses one counterexample, whose entries have their pairs. `key`: None if the history has
+    no keys. `attempts`: returns all operations on the key, including those that failed."""
+
+    def __init__(
+        self,
+        core: Core,
+        model: Model,
+        key: Hashable,
+        history: KeyHistory,
+        attempts: Callable[[], Iterable[Pair]] = tuple,
+    ) -> None:
+        self._core = core.entries
+        self._model = model
+        self._key = key
+        self._history = history
+        self._attempts = attempts
+        self._times = Explanation(core)
+
+    def diagnose(self, stuck: Entry) -> Diagnosed:
+        """`stuck`: the completed operation that was invoked last."""
+        return (
+            self._aborted_read(stuck)
+            or self.duplicate()
+            or self.missing()
+            or self._unwritten(stuck)
+            or self.unexplained(stuck)
+        )
+
+    def duplicate(self) -> Diagnosed | None:
+        found = self._history.duplicate(self._core)
+        if found is None:
+            return None
+        return self._named(
+            "duplicated-write", found.wrong, found.first, found.value, found.part, times=found.times
+        )
+
+    def missing(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
+        """`prefer`: see `KeyHistory.missing`."""
+        found = self._history.missing(self._core, prefer)
+        if found is None:
+            return None
+        later = found.returned_by
+        return self._named(
+            _type_of(found), found.wrong, found.first, found.known.value, found.known.part,
+            was_read=found.known.read, may_be_lost=found.may_be_lost, removed=found.known.removed,
+            saw=found.seen.value, collection=found.seen.collection, later=later and later.pair,
+            later_start=later and self._times.call_time(later), is_lost=found.is_lost,
+        )  # fmt: skip
+
+    def unexplained(self, stuck: Entry) -> Diagnosed:
+        model = self._model
+        versions = (
+            model.versions(stuck.f, stuck.value, True) if isinstance(model, Versioned) else None
+        )
+        impossible = versions is not None and isinstance(versions[0], Marker)
+        impossible = impossible and versions is not None and versions[0] is not ANY
+        writes = [e for e in self._core if e.ret < stuck.call and e.f not in READING]
+        last = max(writes, key=lambda e: e.ret, default=None)
+        if impossible or (last is not None and not self._contradict(last, stuck)):
+            last = None
+        value: Any = stuck.value
+        return self._named(
+            "not-linearizable", stuck, last, impossible=impossible, size=len(self._core),
+            did=action_text(stuck), command=value[0][0] if is_command(value) else None,
+            # A synthetic operation such as an expiry was not the doing of a client.
+            by_client=stuck.pair is not None and stuck.f != "expire",
+        )  # fmt: skip
+
+    def _aborted_read(self, stuck: Entry) -> Diagnosed | None:
+        read: Any = stuck.value if isinstance(stuck.value, tuple) else (stuck.value,)
+        writes = [e for e in self._core if e.f not in READING]
+        if stuck.f not in READS or not (isinstance(stuck.value, tuple) or self._has_whole_values):
+            return None
+        for value in read:
+            if value is None or any(_contains(e.value, value) for e in writes):
+                continue
+            attempts = [*self._writes_of(value, stuck)]
+            if attempts and all(pair.type == "fail" for pair in attempts):
+                return self._named("aborted-read", stuck, value=value, **self._write(attempts[0]))
+        return None
+
+    def _unwritten(self, stuck: Entry) -> Diagnosed | None:
+        """Diagnose a read of a value that nobody had written by then."""
+        value = stuck.value
+        if stuck.f not in READS or isinstance(value, tuple) or not self._has_whole_values:
+            return None
+        if value == self._model.init() or (
+            self._history.is_text and self._history.is_composed(value)
+        ):
+            return None
+        first = next(self._writes_of(value, stuck), None)
+        if first is None:
+            return self._named("value-never-written", stuck, value=value)
+        assert stuck.pair is not None
+        if stuck.pair.done is not None and first.invoke.index > stuck.pair.done.index:
+            return self._named("read-before-write", stuck, value=value, **self._write(first))
+        return None
+
+    @property
+    def _has_whole_values(self) -> bool:
+        """Whether a read returns what clients wrote, and not a sum, a token or the like."""
+        if getattr(self._model, "cumulative", False):
+            return False
+        return self._history.is_register or self._history.is_text
+
+    def _write(self, pair: Pair) -> dict[str, Any]:
+        start = self._times.time(pair.invoke.time, pair.invoke.index)
+        return {"write": pair, "write_start": start}
+
+    def _writes_of(self, value: Hashable, reader: Entry) -> Iterator[Pair]:
+        """Yield the operations on the key that wrote a value, or tried to."""
+        for pair in self._attempts():
+            if pair.invoke.f in READING:
+                continue
+            asked: Any = freeze(pair.value[1] if reader.keyed else pair.value)
+            swaps = pair.invoke.f.startswith("cas") and isinstance(asked, tuple)
+            if value in asked[1:2] if swaps else _contains(asked, value):
+                yield pair
+
+    def _contradict(self, e: Entry, stuck: Entry) -> bool:
+        """Return whether an operation and `stuck`, which came after it, contradict each other, and
+        not only together with others."""
+        model = self._model
+        if sum(each.ret != OPEN for each in self._core) == 2:
+            return True
+        if len(self._core) > MAX_OPS_OF_A_PAIR or not isinstance(model, Versioned):
+            return False
+        before = model.versions(e.f, e.value, e.known)
+        after = model.versions(stuck.f, stuck.value, stuck.known)
+        if before is None or after is None or after[0] is ANY:
+            return False
+        return before[1] is not KEEP and before[1] != after[0]
+
+    def _named(
+        self,
+        id: str,
+        wrong: Entry,
+        first: Entry | None = None,
+        value: Any = None,
+        part: Any = None,
+        *,
+        was_read: bool = False,
+        may_be_lost: bool = False,
+        **fields: Any,
+    ) -> Diagnosed:
+        assert wrong.pair is not None
+        type, noun = TYPES[id], noun_of_key((e.f for e in self._core), self._model)
+        keys = [key for key in (part, self._key) if key is not None][:1]
+        fields |= {
+            "on": subject(noun, keys), "value": value, "was_read": was_read,
+            "label": "transfer " if isinstance(shown_value(wrong), dict) else "",
+            "wrong": wrong.pair, "wrong_did": f"{clause(wrong)} at {self._times.call_time(wrong)}",
+            "first": first and first.pair, "first_did": first and clause(first),
+            "first_end": first and self._times.return_time(first),
+        }  # fmt: skip
+        diagnosis = Diagnosis(
+            id=id,
+            keys=keys,
+            value=value,
+            first=None if first is None or first.pair is None else first.pair.invoke.index,
+            wrong=wrong.pair.invoke.index,
+            was_read=was_read,
+            may_be_lost=may_be_lost,
+            heading=render(type.heading, fields),
+            summary=render(type.summary, fields),
+        )
+        prefix = f"{noun} {self._key}: " if wrong.keyed else ""
+        return diagnosis, prefix + render(type.sentence, fields)
+
+
+def _type_of(found: Missing) -> str:
+    if found.known.removed:
+        return "lost-removal" if found.is_lost else "stale-removal"
+    if found.is_lost:
+        return "lost-write"
+    return "non-monotonic-read" if found.known.read else "stale-read"
+
+
+def _contains(written: Any, value: Hashable) -> bool:
+    return bool(written == value) or (isinstance(written, tuple) and value in written)

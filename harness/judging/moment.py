@@ -1,0 +1,108 @@
+"""When a violation happened: between which two operations, and when its value was lost."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from harness.history.operations import Pair
+from harness.history.record import Results
+from harness.history.recorded import Recorded
+from harness.judging.loss_window import LossWindow, loss_window, of_element, of_sum, of_value
+from harness.judging.violations import Violation, violations
+from harness.violations.wording import brief, node_of
+
+_OF_SUMS: Final = frozenset({"increments-lost", "counter-stale-read"})
+_OF_REMOVALS: Final = frozenset({"lost-removal", "stale-removal"})
+
+
+class Moment(NamedTuple):
+    """When a violation happened, in ns: from the last reply that still has the lost value until the
+    first that lacks it, or else from the reply of its first operation until the one that shows it.
+    `told`: what happened meanwhile, as (time, text). `gone`: when it was lost, if anything was."""
+
+    begin: int
+    end: int
+    told: Sequence[tuple[int, str]]
+    gone: LossWindow | None = None
+
+
+def moment(results: Results, recorded: Recorded) -> Moment | None:
+    """Return when the most severe violation happened; None if that is not known."""
+    worst = next(iter(violations(results, recorded)), None)
+    if worst is None or worst.start_ns is None or worst.end_ns is None:
+        return None
+    if worst.id == "availability":
+        return Moment(worst.start_ns, worst.end_ns, [
+            (worst.start_ns, "from now on nothing succeeded"),
+            (worst.end_ns, "an operation succeeded, or the faults were over"),
+        ])  # fmt: skip
+    found = ends(worst, recorded)
+    if found is None:
+        return None
+    first, then = found
+    did = {each.index: each.what for each in worst.operations}
+    told = sorted({_reply(pair, did) for pair in found})
+    begin, end = told[0][0] if told[1:] else first.invoke.time, told[-1][0]
+    gone = None if first is then else lost(worst, first, then, recorded)
+    if gone is None:
+        return Moment(begin, end, told)
+    still, no_more = _seen(worst)
+    if begin < gone.since:
+        begin = gone.since
+        told.append((begin, f"another client: {still}"))
+    if gone.until < min(end, (then.done or then.invoke).time):
+        end = gone.until
+        told.append((end, f"another client: {no_more}"))
+    return Moment(begin, end, sorted(told), gone)
+
+
+def ends(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | None:
+    """Return the operation that a violation starts with and the one whose reply is wrong, which may
+    be the same; None if it has no operations."""
+    if violation.wrong is None:
+        return None
+    then = recorded.by_index[violation.wrong]
+    if violation.first is not None:
+        return recorded.by_index[violation.first], then
+    pairs = [recorded.by_index[each.index] for each in violation.operations]
+    others = [pair for pair in pairs if pair is not then] or [then]
+    if violation.witness is None:
+        return others[0], then
+    # Of many operations, the last one before the last fault is the most informative.
+    before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
+    faults = [began.index for began, _ in recorded.events.faults() if began.happened]
+    disturbed = max((index for index in faults if index < violation.wrong), default=violation.wrong)
+    elsewhere = [pair for pair in before if pair.type == "ok" and node_of(pair) != node_of(then)]
+    earlier = [pair for pair in before if pair.invoke.index < disturbed]
+    return (elsewhere or earlier or before)[-1], then
+
+
+def lost(violation: Violation, first: Pair, then: Pair, recorded: Recorded) -> LossWindow | None:
+    """Return when the value that a violation misses disappeared; None if it misses nothing."""
+    if not violation.type.missing or (first is then and violation.first is None):
+        return None
+    if violation.id in _OF_SUMS:
+        presence = of_sum(violation.value)
+    elif first.invoke.f == "push" and violation.witness is None:
+        presence = of_element(violation.value, first)
+    else:
+        presence = of_value(violation.value, first, removed=violation.id in _OF_REMOVALS)
+    return loss_window(presence, first, None if first is then else then, recorded)
+
+
+def _seen(violation: Violation) -> tuple[str, str]:
+    """Return what a client saw before a violation happened, and afterwards."""
+    value = "the value" if violation.value is None else brief(violation.value)
+    if violation.id in _OF_REMOVALS:
+        return f"{value} was still removed", f"{value} was there again"
+    if violation.id in _OF_SUMS:
+        return "the sum was still as high", "the sum was lower"
+    return f"{value} was still there", f"{value} was gone"
+
+
+def _reply(pair: Pair, did: Mapping[int, str]) -> tuple[int, str]:
+    """Return when an operation was answered, or else invoked, and what it did."""
+    end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
+    node = brief(node_of(pair) or "the database")
+    return end.time, f"{node} to process {pair.invoke.process}: {did.get(pair.invoke.index, '')}"

@@ -1,0 +1,31 @@
+"""A target's advice on its options: a sentence for people, and the same options as data."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final, Self
+
+_OPTION: Final = re.compile(r"--option ([\w-]+)=([\w.-]*\w)")
+
+
+class Suggestion(str):
+    """A sentence that suggests `options`, which replace `{options}` in it. It is a string because
+    the released interface of targets returns sentences."""
+
+    __slots__ = ("options",)
+
+    options: dict[str, str]
+
+    def __new__(cls, sentence: str, options: Mapping[str, object] | None = None) -> Self:
+        values = {name: str(value) for name, value in (options or {}).items()}
+        flags = " ".join(f"--option {name}={value}" for name, value in values.items())
+        made = super().__new__(cls, sentence.replace("{options}", flags))
+        made.options = values
+        return made
+
+
+def options_of(sentence: str) -> dict[str, str]:
+    """Return the options that a sentence suggests. Targets that were written for earlier releases,
+    and the runs that those stored, have them only in the text."""
+    return sentence.options if isinstance(sentence, Suggestion) else dict(_OPTION.findall(sentence))

@@ -1,0 +1,5 @@
+"""The types of violation: a stable id for each, and the templates of all their wording."""
+
+from harness.violations.table import RANKS, TYPES, Rank, ViolationType, counted, type_of
+
+__all__ = ["RANKS", "TYPES", "Rank", "ViolationType", "counted", "type_of"]

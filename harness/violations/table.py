@@ -1,0 +1,90 @@
+"""Loads table.toml, which has one entry for each type of violation."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final, Literal, Self, get_args
+
+Rank = Literal["lost", "wrong", "order", "time"]
+RANKS: Final[Sequence[Rank]] = get_args(Rank)  # the most severe first
+
+
+class ViolationType(str):
+    """An entry of the table; table.toml documents the attributes.
+
+    The string value is the released text `kind`, because programs use constants such as
+    `claims.set.LOST` as keys of `evidence["violations"]`. Several types can share that text, so
+    compare types by `id`.
+    """
+
+    __slots__ = ("heading", "id", "many", "missing", "noun", "one", "rank", "sentence", "summary")
+
+    id: str
+    rank: Rank
+    missing: bool
+    noun: str
+    one: str
+    many: str
+    sentence: str
+    heading: str
+    summary: str
+
+    def __new__(
+        cls,
+        id: str,
+        kind: str = "",
+        *,
+        rank: Rank = "wrong",
+        missing: bool = False,
+        noun: str = "key",
+        one: str = "",
+        many: str = "",
+        sentence: str = "",
+        heading: str = "",
+        summary: str = "",
+    ) -> Self:
+        made = super().__new__(cls, kind or id)
+        made.id, made.rank, made.missing, made.noun = id, rank, missing or rank == "lost", noun
+        made.one, made.many = one, many or kind or id
+        made.sentence, made.heading, made.summary = sentence, heading, summary
+        return made
+
+    @property
+    def kind(self) -> str:
+        return str(self)
+
+    def counted(self, count: int) -> str:
+        """Return a number of violations in words: `2 acknowledged writes are lost`."""
+        return f"{count} {(self.one if count == 1 else '') or self.many}"
+
+
+_TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(encoding="utf-8"))
+TYPES: Final[Mapping[str, ViolationType]] = {
+    id: ViolationType(id, **entry) for id, entry in _TABLE["types"].items()
+}
+# Of several types with the same released text, the first one is what earlier releases meant.
+_BY_KIND: Final = {each.kind: each for each in reversed([*TYPES.values()])} | {
+    kind: TYPES[id] for kind, id in _TABLE["other-kinds"].items()
+}
+
+
+def type_of(kind: str, id: str = "") -> ViolationType:
+    """Return the type of a stored violation. Earlier releases stored no `id`, only the `kind`.
+
+    A user's check can report kinds that the table lacks. Their id is derived from the kind.
+    """
+    known = TYPES.get(id) if id else _BY_KIND.get(kind)
+    return known or ViolationType(id or slug(kind) or kind, kind)
+
+
+def counted(count: int, kind: str) -> str:
+    """Return a number of violations in words, given their released text."""
+    return type_of(kind).counted(count)
+
+
+def slug(text: str) -> str:
+    """Return a text as lower-case words joined by hyphens."""
+    return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")

@@ -1,0 +1,116 @@
+"""Renders the templates of table.toml, and has the phrases about operations that they use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
+
+from harness.history.operations import Pair
+from harness.history.sentences import counted, lasting, listed
+
+if TYPE_CHECKING:
+    import jinja2
+
+MAX_NAME_CHARS: Final = 40  # of a key or a command in a headline
+MAX_VALUE_CHARS: Final = 24  # of a value or the name of a node in a headline
+MAX_LISTED_VALUES: Final = 3  # longer lists are only counted
+
+
+def render(template: str, fields: Mapping[str, Any]) -> str:
+    """Return a template of the table with its fields filled in. Raises if a field is missing."""
+    return _compiled(template).render(fields)
+
+
+def seconds(nanos: int) -> str:
+    """Return a time of the history in words: `1.204 s`."""
+    return f"{nanos / 1e9:.3f} s"
+
+
+def process_of(pair: Pair) -> str:
+    return f"process {pair.invoke.process}"
+
+
+def ended(pair: Pair) -> str:
+    """Return when an operation completed, in words."""
+    return "never" if pair.done is None else seconds(pair.done.time)
+
+
+def node_of(pair: Pair) -> str | None:
+    """Return the node that replied to an operation, or the node that it was sent to."""
+    return (pair.done or pair.invoke).node
+
+
+def answered_by(pair: Pair) -> str:
+    """Return ` by n1`, the node that replied; empty if it is not known."""
+    return f" by {node}" if (node := node_of(pair)) else ""
+
+
+def at_node(pair: Pair) -> str:
+    """Return ` at n1`, the node that replied; empty if it is not known."""
+    return f" at {node}" if (node := node_of(pair)) else ""
+
+
+def brief(value: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
+    """Return a value as a text that is short enough for a headline."""
+    if value is None or value in ([], (), ""):
+        return "nothing"
+    if isinstance(value, list | tuple):
+        nested = any(isinstance(each, list | tuple | dict) for each in value)
+        if len(value) > MAX_LISTED_VALUES or nested:
+            return counted(len(value), "value")
+        return " and ".join(brief(each, max_chars) for each in value)
+    if isinstance(value, dict):
+        return counted(len(value), "field")
+    text = " ".join(str(value).split())
+    return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
+
+
+def subject(noun: str, keys: Sequence[Any]) -> str:
+    """Return what a violation is about: `key 4`, `keys 4 and 5`, or `the database`."""
+    names = [brief(key, MAX_NAME_CHARS // len(keys)) for key in keys[:MAX_LISTED_VALUES]]
+    if not names:
+        return "the database"
+    if len(keys) > MAX_LISTED_VALUES:
+        return counted(len(keys), noun)
+    return f"{noun}{'s' if names[1:] else ''} {listed(names)}"
+
+
+_PHRASES: Final[Mapping[str, Callable[[Pair], Any]]] = {
+    "process": process_of,
+    "node": lambda pair: brief(node_of(pair) or "the server"),
+    "at": at_node,
+    "by": answered_by,
+    "start": lambda pair: seconds(pair.invoke.time),
+    "end": ended,
+    "f": lambda pair: pair.invoke.f,
+    "input": lambda pair: pair.invoke.value[1],
+    "output": lambda pair: pair.value[1],
+}
+
+
+@cache
+def _compiled(template: str) -> jinja2.Template:
+    return _environment().from_string(template)
+
+
+@cache
+def _environment() -> jinja2.Environment:
+    import jinja2  # only when there is a violation: the import would slow down every check
+
+    class Environment(jinja2.Environment):
+        def getattr(self, obj: Any, attribute: str) -> Any:
+            if isinstance(obj, Pair) and attribute in _PHRASES:
+                return _PHRASES[attribute](obj)
+            return super().getattr(obj, attribute)
+
+    # The result is plain text. Pages escape it where they show it.
+    environment = Environment(undefined=jinja2.StrictUndefined, autoescape=False)
+    environment.filters |= {
+        "time": seconds,
+        "duration": lasting,
+        "count": counted,
+        "brief": brief,
+        "name": lambda value: brief(value, MAX_NAME_CHARS),
+    }
+    return environment
