@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
@@ -49,6 +50,16 @@ static int enter_ring(int opcode) {
   if (ring < 0) return puts("no io_uring");
   *(char*)mmap(NULL, 64, PROT_WRITE, MAP_SHARED, ring, 0x10000000) = opcode;
   return syscall(426, ring, 0, 0, 0, 0, 0);
+}
+
+// Make seccomp(2) fail with ENOSYS in this process, as on a kernel without it.
+static int forbid_seccomp(void) {
+  struct {
+    unsigned short code, jumps;
+    unsigned value;
+  } code[] = {{0x20, 0, 0}, {0x15, 0x100, SYS_seccomp}, {6, 0, 0x50000 | 38}, {6, 0, 0x7fff0000}};
+  long program[] = {4, (long)code};
+  return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) | prctl(PR_SET_SECCOMP, 2, program);
 }
 
 static int overwrite(char* mapped) { return mapped == MAP_FAILED ? -1 : (*mapped = 'X'); }
@@ -136,6 +147,7 @@ int main(int argc, char** argv) {
     STEP("syscall-fdatasync", syscall(SYS_fdatasync, fd))
     STEP("syscall-syncfs", syscall(SYS_syncfs, fd))
     STEP("sync-folder", fsync(open(".", O_RDONLY)))
+    STEP("forbid-seccomp", forbid_seccomp())
     STEP("listen", listen(socket(AF_UNIX, SOCK_STREAM, 0), 1) * 0)
     STEP("raw-fsync", instruction(SYS_fsync, fd, 0, 0, 0))
     STEP("raw-fdatasync", instruction(SYS_fdatasync, fd, 0, 0, 0))

@@ -3,6 +3,7 @@ the call bypassed the library."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 import shutil
@@ -13,6 +14,9 @@ from pathlib import Path
 import pytest
 
 from harness.environments.preload import power
+from harness.environments.preload.audit import UNWATCHED
+from harness.environments.preload.machines import Preloading
+from harness.environments.protocol import EnvironmentOptions
 from tests.conftest import require
 from tests.environments.preload.conftest import Bench, Nothing
 
@@ -165,3 +169,14 @@ def test_a_file_that_the_harness_writes_is_no_bypass(bench: Bench) -> None:
     listed = subprocess.check_output(["sh", "-c", power.looking(data)], text=True)
     assert power.loss(data, *power.seen(listed), Nothing()).bypassed
     assert not power.loss(data, *power.seen(listed), Nothing(), {"password.conf"}).bypassed
+
+
+def test_without_the_filter_a_server_that_never_syncs_is_suspected(
+    bench: Bench, program: str
+) -> None:
+    env = Preloading()
+    env.given = EnvironmentOptions(nodes=1, run_dir=bench.data)
+    for steps, bypassed in (("write", (UNWATCHED,)), ("write fsync write", ())):
+        (bench.data / "a").write_bytes(b"a")
+        bench.run(program, "forbid-seccomp", "listen", "open-append", *steps.split())
+        assert asyncio.run(env._lose("n1", bench.machine)).bypassed == bypassed
