@@ -89,7 +89,7 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
 def told(judged: Judged) -> Outcome:
     """Return what the verdict on a run tells."""
     results, record = judged.results, judged.record
-    hunting = hunting_of(record.spec.target)
+    hunting = hunting_of(record.spec.target, record.spec.program)
     elected = results.tested is not None and results.tested.failovers
     faults = [*record.faults, *(["failover"] if elected else [])]
     found = [

@@ -18,6 +18,7 @@ from harness.hunt.engine import Found
 from harness.hunt.groups import _marker, _regression_test
 from harness.results import Run
 from harness.spec import Spec
+from harness.targets import hunting_of
 from tests.conftest import server
 
 BUG = "reply-before-commit"
@@ -173,6 +174,11 @@ def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
     run_command(["hunt", "--at-once", "1", *words])
     assert [spec.environment for spec in specs] == [environment] * 3
     assert not any(spec.options for spec in specs if spec.program)
+
+
+def test_the_weaknesses_of_redis_do_not_excuse_a_server_of_the_users() -> None:
+    assert hunting_of("redis").breaks("set", ["kill"], {})
+    assert not hunting_of("redis", "mydb --port {port}").breaks("set", ["kill"], {})
 
 
 def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPatch) -> None:
