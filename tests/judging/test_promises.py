@@ -35,6 +35,7 @@ def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
 def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
     results = lost_by_power(tmp_path, "pause")
     assert results.valid is False
+    assert results.claims["loss"].why.endswith("before a restart")
     assert any(each.startswith("promised under power: with append") for each in results.warnings)
 
 
@@ -148,4 +149,5 @@ def test_a_flush_by_the_user_is_explained_by_neither_clocks_nor_persistence(tmp_
     campaign.execute(spec, Run(tmp_path / "run"), plan=plan)
     results = campaign.judge(Run(tmp_path / "run")).results
     assert (results.valid, results.by_settings) == (False, False)
+    assert results.claims["loss"].why.endswith("without a known restart of n1")
     assert not [each for each in results.warnings if "promised" in each or "persistence" in each]

@@ -77,7 +77,10 @@ class LossInSeconds:
         lost = f"{stayed.count(False)} of {len(writes)} acknowledged writes are lost"
         why = f"{lost}: {span} passed from the first of them until the next primary wrote"
         if worst.successor == worst.node:
-            why = f"{lost}: those of {span} before a restart"
+            cause = " before a restart"
+            if not terms.was_restarted(worst.node):  # as after a fault of the user's
+                cause = f", without a known restart of {worst.node}"
+            why = f"{lost}: those of {span}{cause}"
         valid: Valid = False
         if self._most_s is not None:
             if worst.seconds > self._most_s or not self._most_s:
@@ -146,6 +149,9 @@ class _Terms:
             life = bisect_left(self._restarts.get(_node(p), []), _acknowledged(p)) if own else 0
             found.setdefault((shard, term, first, life), ([], successor))[0].append(p)
         yield from found.values()
+
+    def was_restarted(self, node: str | None) -> bool:
+        return node in self._restarts
 
     def came_back(self, p: Pair) -> bool:
         """Return whether the node of a write was ended after it, and never replaced."""
