@@ -8,15 +8,18 @@ from typing import Any, Protocol
 
 from harness.checkers.claims.expiry import ClockErrors, check_expiring
 from harness.checkers.claims.findings import Findings
+from harness.checkers.claims.unexplained_writes import without_tainted
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.base import Model
 from harness.violations import TYPES
 
 SILENT = "LTRIM"  # answers OK in any case
 ENOUGH = 10
+WATCHED = "watched"  # the kind of operation that is a transaction on a watched key
 UNLIKE = TYPES["unexplained-reply"]
 
 
@@ -57,6 +60,9 @@ class LinearizableCommands:
     Replies of a kind that the command has in no state are left out: they are a difference between
     the server and its model, not between two replies; `UnlikeTheModel` counts them. Not so where
     the server claims to execute commands as the model does: there is no such difference then.
+
+    A write with such a reply may have done anything to its keys. If the history is still not
+    linearizable without the reply, what the write may have influenced is left out as well.
     """
 
     def __init__(
@@ -66,9 +72,11 @@ class LinearizableCommands:
         self._model = model
         self._left_out = left_out
         self.unlike: list[Pair] = []  # looked for where the replies contradict each other
+        self.unchecked = 0  # other replies that unexplained writes may have influenced
 
     def check(self, recorded: Recorded, /) -> Verdict:
         model = self._model
+        self.unlike, self.unchecked = [], 0
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
 
         def expiries(p: Pair) -> Iterator[tuple[Any, int]]:
@@ -84,11 +92,63 @@ class LinearizableCommands:
         if verdict.valid is not False or model.is_engine:
             return verdict
         self.unlike = unlike_the_model(judged, model)
-        if not self.unlike:
-            return verdict
         odd = {p.invoke.index for p in self.unlike}
         pairs = [Pair(p.invoke) if p.invoke.index in odd else p for p in judged]
-        return check_expiring(recorded, model, expiries, pairs=pairs, optional=True)
+        if odd:
+            verdict = check_expiring(recorded, model, expiries, pairs=pairs, optional=True)
+        sources = self._unexplained_writes(judged) if verdict.valid is False else []
+        if not sources:
+            return verdict
+        rest = without_tainted(pairs, sources, self._keys_of, lambda p: p.invoke.f != "read")
+        verdict = check_expiring(recorded, model, expiries, pairs=rest, optional=True)
+        self.unchecked = sum(p.type == "ok" for p in pairs) - sum(p.type == "ok" for p in rest)
+        if verdict.valid is not False:
+            verdict.why += f"; {unchecked_after_writes(self.unchecked, 'operation')}"
+        return verdict
+
+    def _unexplained_writes(self, pairs: Sequence[Pair]) -> list[Pair]:
+        """Return the writes whose effects the model does not know: those that were accepted with
+        an unexpected or unreadable reply, and commands of the same names that got no reply and that
+        the model refuses. An error reply means, as elsewhere, the usual effect or none."""
+        model = self._model
+        accepted = [
+            (p, words, seen)
+            for p in self.unlike
+            for words, seen in _commands_in(p.invoke.f, *p.value[1][:2])
+            if not error_in(seen) and not model.could_answer(words, freeze(seen))
+        ]
+        found = [p for p, *_ in accepted] + [p for p in pairs if p.done and p.done.is_wrong_reply]
+        examples = {model.name_of(words): seen for _, words, seen in accepted}
+        for p in pairs:
+            words = p.invoke.value[1][0]
+            name = model.name_of(words) if p.type == "info" else None
+            if name in examples and not model.could_answer(words, freeze(examples[name])):
+                found.append(p)
+        return [p for p in found if p.invoke.f != "read"]
+
+    def _keys_of(self, pair: Pair) -> list[tuple[Hashable, str]]:
+        """Return the keys that an operation may use, each with its group. All arguments count for
+        a script, and for a command with a wrong number of arguments."""
+        group, (words, *_) = pair.invoke.value
+        f, keys = pair.invoke.f, []
+        for each in words[2:] if f == WATCHED else [words]:
+            named = [] if f == "script" else self._model.keys_of(each)
+            keys += named or [word for word in each[1 + 2 * (f == "script") :] if type(word) is str]
+        return [(group, key) for key in [*keys, *(words[1:2] if f == WATCHED else ())]]
+
+
+def unchecked_after_writes(count: int, what: str) -> str:
+    """Return the clause that says how many operations, or dialogues, were left out."""
+    return f"{counted(count, what)} could not be checked after writes with unknown effects"
+
+
+def as_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
+    """Return the verdict on replies that the model cannot explain. They prove no violation, as the
+    model may be wrong. They make the run unknown if other replies were left out because of them."""
+    verdict.judged, verdict.valid = unchecked > 0, UNKNOWN
+    if unchecked:
+        verdict.why += f"; {unchecked_after_writes(unchecked, what)}"
+    return verdict
 
 
 class UnlikeTheModel:
@@ -106,9 +166,7 @@ class UnlikeTheModel:
                 UNLIKE, [(p, told(words))], wrong=p, command=told(words), reply=shown(seen)
             )
         if findings:
-            verdict = findings.verdict({})
-            verdict.judged, verdict.valid = False, UNKNOWN
-            return verdict
+            return as_unknown(findings.verdict({}), self._linearizable.unchecked, "operation")
         return Verdict(valid=True, judged=False, why="no reply had to be left out")
 
 
@@ -121,7 +179,7 @@ def effects_of(recorded: Recorded, model: ServerModel) -> dict[str, int]:
         if p.type != "ok" or p.done is None:
             continue
         words, seen = p.done.value[1][:2]
-        if p.invoke.f == "watched":
+        if p.invoke.f == WATCHED:
             name, effect = ("WATCH", True) if seen[1] is None else ("EXEC", True)
         else:
             name, effect = model.name_of(words), model.had_effect(words, seen)
@@ -166,13 +224,21 @@ def unlike_the_model(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]:
     for p in pairs:
         if p.type != "ok":
             continue
-        words, seen = p.value[1][:2]
-        key = (freeze(words), freeze(seen) if isinstance(seen, list) else type(seen))
-        if key not in known:
-            known[key] = model.could_answer(words, freeze(seen))
-        if not known[key]:
-            found.append(p)
+        for words, seen in _commands_in(p.invoke.f, *p.value[1][:2]):
+            key = (freeze(words), freeze(seen) if isinstance(seen, list | tuple) else type(seen))
+            if key not in known:
+                known[key] = model.could_answer(words, freeze(seen))
+            if not known[key]:
+                found.append(p)
+                break
     return found
+
+
+def _commands_in(f: str, words: Any, seen: Any) -> list[tuple[Any, Any]]:
+    """Return the commands that an operation executed, each with its reply."""
+    if f != WATCHED:
+        return [(words, seen)]
+    return [(words[2], seen[0]), *((words[3], reply) for reply in seen[1] or ())]
 
 
 def told(words: Any) -> str:

@@ -14,7 +14,7 @@ A dialogue is short and mostly sequential, so a plain search with a memory of st
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.claims.commands import error_in
@@ -54,11 +54,13 @@ class Guard(NamedTuple):
 
 
 class Place(NamedTuple):
-    """A state of the search. `done`: by line, how many of its actions are. `data`: of the model."""
+    """A state of the search. `done`: by line, how many of its actions are. `data`: of the model.
+    `tainted`: keys whose state is unknown, after a write that the model cannot explain."""
 
     done: tuple[int, ...]
     data: Any
     guards: tuple[Guard, ...]
+    tainted: frozenset[bytes] = frozenset()
 
 
 class TooHard(Exception):
@@ -68,13 +70,18 @@ class TooHard(Exception):
 class Search:
     """`expected`: by step, replies that the model gave in the place of the one that was heard.
     `unlike`: the steps whose replies were left out, as the model may be wrong about this server.
+    `unexplained_writes`: (step, command) for the writes among them that the server accepted.
     `wrote`: whether a write was answered."""
 
     def __init__(
         self, model: Any, lines: Sequence[Sequence[Action]], others: Sequence[Action],
-        circumstances: Circumstances,
+        circumstances: Circumstances, tainting: Iterable[tuple[int, Any]] = (),
     ) -> None:  # fmt: skip
-        """`others`: flushes of other dialogues, each of which may have reached this shard."""
+        """`others`: flushes of other dialogues, each of which may have reached this shard.
+        `tainting`: the `unexplained_writes` of an earlier search. If there are any, such writes
+        taint their keys, and replies about tainted keys are not checked."""
+        self.unexplained_writes = dict.fromkeys(tainting)
+        self._taints = bool(self.unexplained_writes)
         self.expected: dict[int, dict[Any, None]] = {}
         self.unlike: dict[int, None] = {}
         self.wrote = False
@@ -131,7 +138,8 @@ class Search:
                 keys = guard.keys | {key.encode() for key in action.commands}
                 # Before Redis 7.0 a key that had expired counts as changed when it is deleted.
                 unswept = before.data != place.data and not self._model.is_engine
-                yield _guarded(before, line, Guard(keys, max(guard.state, MAYBE * unswept))), at
+                unsure = unswept or not before.tainted.isdisjoint(keys)
+                yield _guarded(before, line, Guard(keys, max(guard.state, MAYBE * unsure))), at
             elif action.kind in ("unwatch", "doubt"):
                 yield _guarded(before, line, Guard(state=action.kind == "doubt")), at
             elif action.kind == "nil":
@@ -165,7 +173,7 @@ class Search:
         a write like others, but WATCH takes a key for expired without deleting or showing it."""
         found = [(place, moment)]
         for item in place.data:
-            if item.deadline is None or item.key not in keys:
+            if item.deadline is None or item.key not in keys or item.key in place.tainted:
                 continue
             earliest = (item.deadline[0] + self._at.spare_ms - self._at.began_ms) * 1000
             latest = (item.deadline[1] - self._at.spare_ms - self._at.began_ms) * 1000
@@ -214,7 +222,11 @@ class Search:
         """Yield the places after a command with a reply."""
         model, began_ms = self._model, self._at.began_ms
         if words[0] in FLUSHES:
-            yield _changed(place, model.init(), {item.key for item in place.data})
+            known = {item.key for item in place.data} - place.tainted
+            yield _changed(place, model.init(), known)._replace(tainted=frozenset())
+            return
+        if self._taints and (after_taint := self._tainted(place, action, words)) is not None:
+            yield after_taint
             return
         # A replica shows keys until the primary has deleted them, whatever the time is.
         called = began_ms - model.slack_ms if action.is_late else began_ms + action.sent // 1000
@@ -235,9 +247,22 @@ class Search:
         elif action.is_script and error_in(reply) == "ERR" and not model.is_engine:
             yield place  # Redis has no other code there for what it refuses, as by an ACL
         elif not model.is_engine and self._is_unlike(action, words, reply):
+            if not error_in(reply) and not model.reads("read", (words,)):
+                self.unexplained_writes[action.step, words] = None
             yield from self._one(place, action, words, UNKNOWN)
         else:
             self._expect(action, (words, expected))
+
+    def _tainted(self, place: Place, action: Action, words: Any) -> Place | None:
+        """Return the place after a command whose effect is unknown; None if it is known."""
+        # The model names no keys for a command with a wrong number of arguments.
+        named = self._model.keys_of(words) or [w for w in words[1:] if isinstance(w, str)]
+        keys = {key.encode() for key in named}
+        if (action.step, words) not in self.unexplained_writes and place.tainted.isdisjoint(keys):
+            return None
+        if self._model.reads("read", (words,)):
+            return place
+        return _changed(place, place.data, keys, MAYBE)._replace(tainted=place.tainted | keys)
 
     def _is_unlike(self, action: Action, words: Any, reply: Any) -> bool:
         """Return whether a reply is of a kind that its command has in no state."""
@@ -269,7 +294,7 @@ def _changed(place: Place, data: Any, keys: set[bytes], state: int = TOUCHED) ->
         guard._replace(state=state) if guard.state < state and guard.keys & keys else guard
         for guard in place.guards
     )
-    return Place(place.done, data, guards)
+    return Place(place.done, data, guards, place.tainted)
 
 
 def _waits_us(words: Any) -> float | None:

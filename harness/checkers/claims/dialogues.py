@@ -6,7 +6,7 @@ import math
 from bisect import bisect_left
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.commands import shown, told
+from harness.checkers.claims.commands import as_unknown, shown, told, unchecked_after_writes
 from harness.checkers.claims.dialogue_actions import (
     FLUSHES,
     UNKNOWN,
@@ -47,6 +47,7 @@ class ExplainedDialogues:
         self._closes = closes
         self._logged = logged
         self.unlike: Findings | None = None
+        self.unchecked = 0  # dialogues that hold only without the replies about tainted keys
 
     def check(self, recorded: Recorded, /) -> Verdict:
         clocks, syncs, findings = ClockErrors(recorded), SlowSyncs(recorded), Findings(recorded)
@@ -57,7 +58,7 @@ class ExplainedDialogues:
             max(0, clocks.usual // 10**6 - ROUNDED_MS) if is_simulated else 0,
             _prompt_until(recorded, syncs) if self._logged else 0, self._closes,
         )  # fmt: skip
-        self.unlike = Findings(recorded)
+        self.unlike, self.unchecked = Findings(recorded), 0
         judged = hard = replies = wrote = 0
         for pair in recorded.pairs:
             if pair.type != "ok" or pair.value[1].get("demoted"):
@@ -68,16 +69,22 @@ class ExplainedDialogues:
             except TooHard:
                 hard += 1
                 continue
+            if dialogue.is_excused:
+                self.unchecked += 1
+                continue
             judged += 1
             replies += len(dialogue.answered)
         evidence = {"dialogues": judged, "replies": replies, "undecided": hard}
         if findings:
             return findings.verdict(evidence)
+        unchecked = unchecked_after_writes(self.unchecked, "dialogue")
         if not wrote or hard * 100 > (judged + hard) * HARD_PERCENT:
             why = f"{hard} dialogues had too many orders" if hard else "no dialogue had a write"
+            why = unchecked if self.unchecked and not hard else why
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
         why = f"one server could have given the {replies} replies of {judged} dialogues"
         why += f"; {hard} more had too many orders" if hard else ""
+        why += f"; {unchecked}" if self.unchecked else ""
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
@@ -91,9 +98,7 @@ class UnlikeInDialogues:
     def check(self, recorded: Recorded, /) -> Verdict:
         if not self._dialogues.unlike:
             return Verdict(valid=True, judged=False, why="no reply had to be left out")
-        verdict = self._dialogues.unlike.verdict({})
-        verdict.judged, verdict.valid = False, UNDECIDED
-        return verdict
+        return as_unknown(self._dialogues.unlike.verdict({}), self._dialogues.unchecked, "dialogue")
 
 
 def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:
@@ -139,7 +144,8 @@ class _Run(NamedTuple):
 
 
 class _Dialogue:
-    """One that was answered. `answered`: its steps that were, by the time of that."""
+    """One that was answered. `answered`: its steps that were, by the time of that.
+    `is_excused`: it holds only if the keys of unexplained writes are not checked afterwards."""
 
     def __init__(self, model: Any, pair: Pair, run: _Run) -> None:
         assert pair.done is not None
@@ -150,6 +156,8 @@ class _Dialogue:
         self._began = pair.done.time - self._transcript.took * 1000
         self._is_calm = pair.done.time < run.calm_until
         self._closes = run.closes
+        self._tainting: list[tuple[int, Any]] = []
+        self.is_excused = False
         self._lag_us = None
         if run.syncs is not None and pair.done.time < run.prompt_until:
             self._lag_us = LAG_US + 2 * SYNCS * run.syncs.longest // 1000
@@ -168,9 +176,16 @@ class _Dialogue:
         except Impossible as e:
             self._report(findings, WRONG, e.step, required=e.expected)
             return False
-        if not search.succeeds():
+        holds, unlike_steps = search.succeeds(), search.unlike
+        if not holds and search.unexplained_writes:
+            self._tainting = list(search.unexplained_writes)
+            search = self._search(len(self.answered))
+            holds = self.is_excused = search.succeeds()
+            self._tainting = list(search.unexplained_writes)
+            unlike_steps = unlike_steps | search.unlike
+        if not holds:
             self._explain(findings)
-        for at in search.unlike:
+        for at in unlike_steps:
             self._report(unlike, UNLIKE, at)
         return search.wrote
 
@@ -199,7 +214,7 @@ class _Dialogue:
             self._lag_us,
         )
         lines = list(actions_of(self._steps, heard).values())
-        return Search(self._model, lines, self._flushes, circumstances)
+        return Search(self._model, lines, self._flushes, circumstances, self._tainting)
 
     def _durable(self, sent: int) -> int:
         if self._syncs is None:
