@@ -359,8 +359,8 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     def breaks(self, claim: str, faults: Collection[str], options: Mapping[str, str]) -> bool:
         """Return whether the target breaks a claim by design. `faults`: the kinds of a run's
         plan, and `failover` if servers have replaced a primary by themselves; `options`: those that
-        it was given."""
-        return any(
+        it was given. No weakness covers a crash."""
+        return claim != "crashes" and any(
             claim not in weak.keeps
             and not weak.faults.isdisjoint(faults)
             and not (weak.unless and weak.unless.items() <= options.items())

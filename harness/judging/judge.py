@@ -13,6 +13,7 @@ from harness.checkers.claims.acknowledged import AcknowledgedOnly, Measurement, 
 from harness.checkers.claims.availability import Availability, hardly_served
 from harness.checkers.claims.copies import SameConsumers, SameCopies
 from harness.checkers.claims.coverage import Coverage
+from harness.checkers.claims.crashes import Crashes
 from harness.checkers.claims.damage import UnexplainedDamage
 from harness.checkers.claims.evictions import excused
 from harness.checkers.claims.exit_code import ExitCode
@@ -69,6 +70,8 @@ def judge(
         valid == claims["coverage"].valid == UNKNOWN
     ):  # what was not tested is why the other claims are open
         claims = {"coverage": claims["coverage"], **claims}
+    if claims["crashes"].valid is False:  # a crash often causes the other violations
+        claims = {"crashes": claims["crashes"], **claims}
     decisive = {n: f"{n}: {v.why}" for n, v in claims.items() if v.judged and v.valid == valid}
     first = next(iter(decisive), "")
     why = decisive[first] if valid is False else "; ".join(decisive.values())
@@ -128,6 +131,7 @@ def _checkers(
         **({"routes": TrueRoutes()} if recorded.events.of(RoutesSeen) else {}),
         **({"one-primary": OnePrimary()} if recorded.events.of(RivalsSeen) else {}),
         **({"waited": kept} if waited else {}),
+        "crashes": Crashes(),
         "damage": UnexplainedDamage(_harming("disks", record)),
         **({"recovers": Recovers(spec.max_recovery_s)} if settles else {}),
         "coverage": Coverage(

@@ -18,7 +18,7 @@ from harness.nemesis.clock_drift import (
     rate_of,
     with_clock,
 )
-from harness.nemesis.pause import PAUSES
+from harness.nemesis.pause import PAUSES, PauseProbe
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -100,6 +100,7 @@ class Frozen:
         self._env = system.env
         self._node = node
         self._paused = processes
+        self._probe = PauseProbe(system.env)
         self._lost_ns = self._behind_ns = 0  # of the monotonic clock, and of the wall clock now
 
     async def stand_still(self, ms: int, *, corrected: bool) -> None:
@@ -110,6 +111,7 @@ class Frozen:
             await env.drift_clock(node, STILL_PPM)
             for process in self._paused:
                 await env.pause(process)
+                self._probe.start(process)
             await asyncio.sleep(ms / 1000)
         finally:
             await env.drift_clock(node, 0)
@@ -126,6 +128,7 @@ class Frozen:
     async def _wake(self) -> None:
         assert isinstance(self._env, CanPause)
         while self._paused:
+            self._probe.stop(self._paused[-1])
             await self._env.resume(self._paused[-1])
             self._paused.pop()
 
@@ -134,5 +137,5 @@ class Frozen:
         await self._correct()
         self._system.borrowed.discard(rate_of(self._system, self._node))
         measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
-        effect = Effect(self._lost_ns >= NOTICEABLE_NS, measured)
+        effect = self._probe.effect(self._lost_ns >= NOTICEABLE_NS, measured)
         return await with_clock(effect, self._system, self._node, self._clock)

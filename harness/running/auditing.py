@@ -48,12 +48,13 @@ async def look_for_crashes(run: RunContext) -> None:
 
 
 async def has_crashed(run: RunContext) -> bool:
-    """Return whether a process has crashed so far."""
+    """Return whether a process has crashed so far, or found an invariant broken."""
     try:
-        events = await exits_and_crashes(run, await run.env.logs())
+        logs = await run.env.logs()
+        events = await exits_and_crashes(run, logs)
     except EnvironmentFailed:
         return False
-    return any(isinstance(event, Crashed) for event in events)
+    return any(isinstance(each, Crashed) for each in events) or any(broken_in(run.target, logs))
 
 
 async def _logs(run: RunContext) -> Mapping[str, str | None]:

@@ -1,7 +1,8 @@
 """Decides whether a run tested enough for a verdict of valid to mean anything.
 
 The verdict is never false. It is unknown where a kind of operation hardly ever succeeded, a
-required kind of fault had no effect, final reads are missing, or a node crashed by itself.
+required kind of fault had no effect, final reads are missing, or a process exited unexpectedly
+without violating the check `crashes`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.checkers.claims.crashes import reported_as_crashes
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
@@ -198,7 +200,10 @@ def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
         for began, healed in recorded.events.faults()
         if healed is not None and any(map(healed.what.effect.get, ("noticed", "failed_calls")))
     }
+    crashes = reported_as_crashes(recorded)
     for event in recorded.events:
+        if event.index in crashes:
+            continue
         if isinstance(event.what, Alarm) and event.what.damage and event.what.process in damaged:
             continue
         if isinstance(event.what, ProcessEnded | Alarm):

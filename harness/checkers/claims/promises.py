@@ -18,8 +18,9 @@ from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 
 CLAIM = "promised"
-# The user has set these bounds, or they hold whatever happens to disks and clocks.
-ALWAYS = frozenset({"availability", "performance", "replies"})
+# The user has set these bounds, or they hold whatever happens to disks and clocks. `crashes`
+# applies the guarantees itself, to each crash.
+ALWAYS = frozenset({"availability", "crashes", "performance", "replies"})
 
 
 def within_promises(
