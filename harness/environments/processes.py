@@ -106,11 +106,14 @@ class Processes:
         if not size:
             return None
         place, bit = damaged_bit(size, part)
+        before = path.stat()
         with path.open("r+b") as file:
             file.seek(place)
             (byte,) = file.read(1)
             file.seek(place)
             file.write(bytes([byte ^ bit]))
+        # Bit rot leaves the time alone; a new one would look like a bypass of the disk library.
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
         return path.name
 
     async def start(self, spec: ProcessSpec, *prefix: str) -> None:

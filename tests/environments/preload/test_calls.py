@@ -16,6 +16,7 @@ import pytest
 from harness.environments.preload import power
 from harness.environments.preload.audit import UNWATCHED
 from harness.environments.preload.machines import Preloading
+from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions
 from tests.conftest import require
 from tests.environments.preload.conftest import Bench, Nothing
@@ -160,6 +161,17 @@ def test_a_file_that_was_open_before_the_run_began_is_no_bypass(bench: Bench) ->
     begin = bench.machine.script("begin")
     bench.python(f"f = open('a', 'ab', 0)\nf.write(b'a')\nos.system({begin!r})\nf.write(b'lost')")
     assert (bench.cut(), bench.bypassed) == ({"a": b"a"}, ())
+
+
+def test_a_bit_that_a_fault_flips_is_no_bypass(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    bench = Bench(tmp_path / "data" / "az1")
+    (bench.data / "a").write_bytes(b"aaaa")
+    os.utime(bench.data / "a", (1, 1))
+    bench.python("")
+    assert Processes(tmp_path, [], lambda: 0).damage("az1", 0.5) == "a"
+    assert bench.cut() != {"a": b"aaaa"}
+    assert not bench.bypassed
 
 
 def test_a_file_that_the_harness_writes_is_no_bypass(bench: Bench) -> None:
