@@ -267,7 +267,7 @@ OBJECTS = (
         [Did(0, 0, 1, "write", 1), Did(0, 2, 3, "write", 2), Did(1, 4, 5, "read", 1)],
     ),
     Example(
-        "lost-read", "A value that was read is lost",
+        "lost-read", "A value that was read is missing",
         "A client reads a value whose write was not acknowledged yet. The primary fails, and "
         "nobody has the value any more: what was read has never been. MemoryDB answers such a read "
         "only when the log has the write; `harness demo` shows both.",

@@ -21,6 +21,7 @@ from harness.cli.commands import COMMANDS, cli
 from harness.cli.list_ import available, options_of, places
 from harness.nemesis import catalogue
 from harness.registry import load, names
+from harness.violations import TYPES, ViolationType
 from harness.workloads.base import WorkloadOptions
 
 DOCS = Path(__file__).resolve().parent
@@ -46,6 +47,18 @@ def faults() -> str:
         for fault in catalogue.every()
     ]
     return table(("fault", "what it does"), rows)
+
+
+def violations() -> str:
+    def meaning(type: ViolationType) -> str:
+        """Return the wording of several violations, or the heading where there is no other."""
+        if type.many != type.id:
+            return type.many
+        heading = re.sub(r" (on|of) \{\{ on \}\}", "", type.heading) or "A guarantee is broken"
+        return heading[0].lower() + heading[1:]
+
+    rows = ([f"`{each.id}`", each.rank, meaning(each)] for each in TYPES.values())
+    return table(("id", "rank", "meaning"), rows)
 
 
 def faults_outside_all() -> str:
@@ -197,6 +210,7 @@ def code_of(name: str) -> Callable[[], str]:
 
 TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults,
+    "violations": violations,
     "faults outside all": faults_outside_all,
     "places of faults": places_of_faults,
     "promises": promises,

@@ -78,11 +78,11 @@ def _is_command(arguments: Sequence[Any]) -> bool:
 
 
 def _steps(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
-    """Yield for each key what a transaction read before it wrote, and what it left there."""
+    """Yield for each key what a transaction read of other ones, and what it left there."""
     wrote: dict[Any, list[Access]] = {}
     for what, key, value in steps:
         if what in ("r", "read"):
-            if key not in wrote:
+            if key not in wrote or wrote[key][-1].collection:  # else it reads its own write
                 yield Access(key, value, isinstance(value, list), read=True)
         elif what == "append":
             wrote.setdefault(key, []).append(Access(key, value, collection=True, read=False))

@@ -9,6 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
+
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import holds, witness_size, witnesses
 from harness.cli.text import COLOUR
@@ -124,10 +126,16 @@ def print_json(row: Row) -> None:
         "holds": list(row.holds),
         "witness": row.witness,
         "witnesses": [
-            {"claim": name, "sentence": its.sentence or claim.why, "operations": its.operations}
+            {
+                "claim": name,
+                "id": its.diagnosis and its.diagnosis.id,
+                "sentence": its.sentence or claim.why,
+                "operations": its.operations,
+            }
             for name, claim in row.results.claims.items()
             for its in witnesses(claim.evidence)
         ],
+        "violations": msgspec.to_builtins(row.results.violations),
         "claims": {
             name: {"verdict": WORDS[valid], "why": why} for name, (valid, why) in row.claims.items()
         },

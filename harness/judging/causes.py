@@ -18,7 +18,8 @@ from harness.history.sentences import did
 
 ENDS: Final = frozenset(
     {"kill", "restart", "power", "power-all", "cut-and-kill", "split-and-kill", "pause-and-kill",
-     "move-and-kill", "wipe", "wipe-behind", "damage", "upgrade", "unreadable-disk"}
+     "move-and-kill", "wipe", "wipe-behind", "damage", "damage-behind", "upgrade",
+     "unreadable-disk"}
 )  # fmt: skip
 LASTING: Final = frozenset(
     {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush",

@@ -17,7 +17,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 from harness.judging.causes import cause
 from harness.judging.moment import ends, lost
-from harness.judging.violations import Violation, violations
+from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
 
@@ -38,7 +38,8 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
         if violation.claim not in told:
             told[violation.claim] = of_violation(violation, recorded)
     for name, headline in told.items():
-        claims[name] = replace(claims[name], headline=headline)
+        claim = with_diagnoses(claims[name], [each for each in found if each.claim == name])
+        claims[name] = replace(claim, headline=headline)
     for name, claim in claims.items():
         if claim.judged and claim.valid == UNKNOWN:
             claims[name] = replace(claim, headline=_fitting([f"{OPEN}: {claim.why}", OPEN]))

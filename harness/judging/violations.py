@@ -100,6 +100,22 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
     return sorted(found, key=_sort_key)
 
 
+def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:
+    """Return a verdict whose witnesses have the types that their violations have in the run."""
+    if "witnesses" not in claim.evidence:
+        return claim
+    diagnoses = {
+        tuple(each.witness.operations): each.witness.diagnosis.as_json()
+        for each in found
+        if each.witness is not None and each.witness.diagnosis is not None
+    }
+    stored = [
+        its | diagnoses.get(tuple(op["index"] for op in its.get("operations", ())), {})
+        for its in claim.evidence["witnesses"]
+    ]
+    return replace(claim, evidence={**claim.evidence, "witnesses": stored})
+
+
 def _sort_key(violation: Violation) -> tuple[int, bool, int, int]:
     """Return the rank, and how much there is to follow: operations, and the time between them."""
     # A sum alone does not show which increments it lacks.
@@ -188,6 +204,7 @@ def _of_witness(claim: str, witness: Witness, sentence: str, recorded: Recorded)
         wrong=next((each["index"] for each in witness.shown if each.get("stuck")), None),
     )
     found, kind = _in_the_run(found, recorded)
+    witness = replace(witness, diagnosis=found)
     return replace(_diagnosed(claim, found, kind, sentence, did), witness=witness)
 
 

@@ -15,7 +15,7 @@ from harness.errors import UsageError
 from harness.hunt.draws import Draws
 from harness.hunt.engine import FILE, RUNS, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers
-from harness.hunt.one import Outcome
+from harness.hunt.one import Outcome, Signature
 from harness.spec import Spec
 
 LOST = ("linearizable", "a write is lost")
@@ -98,6 +98,60 @@ def test_a_hunt_is_the_same_however_many_run_and_whoever_ends_first(tmp_path: Pa
         ("linearizable: a write is lost", 10)
     ]
     assert many.exit_code == 1
+
+
+def failing(*signatures: Signature, with_ids: bool = True):
+    """Return what makes the runs fail with these signatures in turn."""
+
+    def answer(spec: Spec) -> Outcome:
+        its = signatures[spec.seed // 1000 % len(signatures)]
+        return Outcome(spec=spec, verdict=False, violations=[(its.claim, its.kind)],
+                       signatures=[its] if with_ids else [])  # fmt: skip
+
+    return answer
+
+
+AT_THE_END = Signature(
+    claim="linearizable",
+    id="lost-write",
+    kind="acknowledged writes are missing from the last reads",
+)
+AFTER_FAILOVER = Signature(
+    claim="linearizable", id="lost-write",
+    kind="a new or restarted primary lacks what was there before",
+)  # fmt: skip
+UNEXPLAINED = "no order of the operations explains the answers"
+DUPLICATED = Signature(claim="linearizable", id="duplicated-write", kind=UNEXPLAINED)
+ABORTED = Signature(claim="linearizable", id="aborted-read", kind=UNEXPLAINED)
+
+
+def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
+    crashes = [Signature(claim="crashes", id="crash", kind="crash", cause=c) for c in "ab"]
+    answer = failing(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
+    found = hunt(tmp_path, answer=answer, runs=12)
+    assert {group.folder: group.times for group in found.groups} == {
+        "linearizable-lost-write": 4, "linearizable-duplicated-write": 2,
+        "linearizable-aborted-read": 2, "crashes-crash-a": 2, "crashes-crash-b": 2,
+    }  # fmt: skip
+
+
+def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
+    """c9740fa9 wrote no ids, and had one group for each kind."""
+    signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
+    before = hunt(tmp_path, answer=failing(*signatures, with_ids=False), runs=8)
+    stored = json.loads((tmp_path / FILE).read_text())
+    stored["asked"]["runs"] = 16
+    for group in stored["groups"]:
+        del group["id"], group["cause"]
+    (tmp_path / FILE).write_text(json.dumps(stored))
+    after = hunt(tmp_path, answer=failing(*signatures), found=begun(tmp_path))
+    assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
+        group.folder for group in before.groups
+    }
+    assert [(g.folder, g.kind, g.times) for g in after.groups] == [
+        (g.folder, g.kind, 2 * g.times) for g in before.groups
+    ]
+    assert {group.id for group in after.groups} == {"lost-write", "not-linearizable"}
 
 
 def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:

@@ -202,7 +202,7 @@ class _Key:
                     ],
                     key=self._key,
                     value=element,
-                    first=add if known else seen,
+                    first=add if add and known and (lost or _precedes(add, read)) else seen,
                     wrong=read,
                     label=self._noun,
                     is_last=read is self._reads[-1],

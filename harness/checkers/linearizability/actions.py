@@ -82,6 +82,9 @@ def action_text(e: Entry) -> str:
     without a model is an operation of a built-in workload, which its name identifies.
     """
     value: Any = e.value
+    # The checker stores equal values once, and in Python [0, True] equals [False, 1].
+    if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
+        value = recorded
     if is_command(value):
         sent = f"sent {words_text(value[0])}"
         return f"{sent} and got {_reply_text(value[1])}" if e.known else sent
@@ -91,10 +94,10 @@ def action_text(e: Entry) -> str:
         return _read_text(e)
     if e.f.startswith("cas") and isinstance(value, tuple) and len(value) in (2, 3):
         if e.known and len(value) == 3 and value[2] is DIFFERED:
-            return f"compared with {value[0]} and saw another value"
+            return f"compared with {brief(value[0])} and saw another value"
         if e.known and len(value) == 3 and value[2] != value[0]:
-            return f"compared with {value[0]} and saw {value[2]}"
-        return f"compared and set {value[0]} to {value[1]}"
+            return f"compared with {brief(value[0])} and saw {brief(value[2])}"
+        return f"compared and set {brief(value[0])} to {value[1]}"
     if e.f in TRANSFERS and isinstance(e.model, Bank | None):
         asked = dict(value)
         between = f"{asked['from']} to {asked['to']}"

@@ -280,10 +280,10 @@ def _witnesses(
         core = cores.get(k)
         shown = of_key[k] if core is None else core.entries
         entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]
-        history = KeyHistory(of_key[k], by_call, model)
+        attempts = partial(_of_key, by_call.values(), key, keyed)
+        history = KeyHistory(of_key[k], by_call, model, attempts)
         if core is not None:
-            attempts = partial(_of_key, by_call.values(), key, keyed)
-            found.append(witness_of(replace(core, entries=entries), model, key, history, attempts))
+            found.append(witness_of(replace(core, entries=entries), model, key, history))
         elif isinstance(model, Transactions):
             found.append(witness_of_transactions(entries, model, key, history))
     found.sort(key=lambda explained: explained.effort)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any, Final
 
 from harness.checkers.accesses import READS
@@ -18,8 +18,7 @@ from harness.checkers.linearizability.explanation import Explanation
 from harness.checkers.linearizability.shrink import Core
 from harness.checkers.linearizability.symptoms import KeyHistory, Missing
 from harness.checkers.witness import Diagnosis
-from harness.history import Pair
-from harness.history.columns import OPEN, Marker, freeze
+from harness.history.columns import OPEN, Marker
 from harness.models.base import ANY, KEEP, Model, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
@@ -32,7 +31,7 @@ Diagnosed = tuple[Diagnosis, str]  # with its sentence
 
 class Diagnoser:
     """Diagnoses one counterexample, whose entries have their pairs. `key`: None if the history has
-    no keys. `attempts`: returns all operations on the key, including those that failed."""
+    no keys."""
 
     def __init__(
         self,
@@ -40,23 +39,17 @@ class Diagnoser:
         model: Model,
         key: Hashable,
         history: KeyHistory,
-        attempts: Callable[[], Iterable[Pair]] = tuple,
     ) -> None:
         self._core = core.entries
         self._model = model
         self._key = key
         self._history = history
-        self._attempts = attempts
         self._times = Explanation(core)
 
     def diagnose(self, stuck: Entry) -> Diagnosed:
         """`stuck`: the completed operation that was invoked last."""
         return (
-            self._aborted_read(stuck)
-            or self.duplicate()
-            or self.missing()
-            or self._unwritten(stuck)
-            or self.unexplained(stuck)
+            self.duplicate() or self.missing() or self._unwritten(stuck) or self.unexplained(stuck)
         )
 
     def duplicate(self) -> Diagnosed | None:
@@ -99,56 +92,23 @@ class Diagnoser:
             by_client=stuck.pair is not None and stuck.f != "expire",
         )  # fmt: skip
 
-    def _aborted_read(self, stuck: Entry) -> Diagnosed | None:
-        read: Any = stuck.value if isinstance(stuck.value, tuple) else (stuck.value,)
-        writes = [e for e in self._core if e.f not in READING]
-        if stuck.f not in READS or not (isinstance(stuck.value, tuple) or self._has_whole_values):
-            return None
-        for value in read:
-            if value is None or any(_contains(e.value, value) for e in writes):
-                continue
-            attempts = [*self._writes_of(value, stuck)]
-            if attempts and all(pair.type == "fail" for pair in attempts):
-                return self._named("aborted-read", stuck, value=value, **self._write(attempts[0]))
-        return None
-
     def _unwritten(self, stuck: Entry) -> Diagnosed | None:
-        """Diagnose a read of a value that nobody had written by then."""
-        value = stuck.value
-        if stuck.f not in READS or isinstance(value, tuple) or not self._has_whole_values:
+        found = self._history.unwritten(stuck, self._core)
+        if found is None:
             return None
-        if value == self._model.init() or (
-            self._history.is_text and self._history.is_composed(value)
-        ):
-            return None
-        first = next(self._writes_of(value, stuck), None)
-        if first is None:
-            return self._named("value-never-written", stuck, value=value)
+        write, collection = found.write, found.is_element
+        if write is None:
+            return self._named(
+                "value-never-written", stuck, value=found.value, collection=collection
+            )
         assert stuck.pair is not None
-        if stuck.pair.done is not None and first.invoke.index > stuck.pair.done.index:
-            return self._named("read-before-write", stuck, value=value, **self._write(first))
-        return None
-
-    @property
-    def _has_whole_values(self) -> bool:
-        """Whether a read returns what clients wrote, and not a sum, a token or the like."""
-        if getattr(self._model, "cumulative", False):
-            return False
-        return self._history.is_register or self._history.is_text
-
-    def _write(self, pair: Pair) -> dict[str, Any]:
-        start = self._times.time(pair.invoke.time, pair.invoke.index)
-        return {"write": pair, "write_start": start}
-
-    def _writes_of(self, value: Hashable, reader: Entry) -> Iterator[Pair]:
-        """Yield the operations on the key that wrote a value, or tried to."""
-        for pair in self._attempts():
-            if pair.invoke.f in READING:
-                continue
-            asked: Any = freeze(pair.value[1] if reader.keyed else pair.value)
-            swaps = pair.invoke.f.startswith("cas") and isinstance(asked, tuple)
-            if value in asked[1:2] if swaps else _contains(asked, value):
-                yield pair
+        assert stuck.pair.done is not None
+        is_later = write.invoke.index > stuck.pair.done.index
+        return self._named(
+            "read-before-write" if is_later else "aborted-read", stuck, value=found.value,
+            write=write, write_start=self._times.time(write.invoke.time, write.invoke.index),
+            collection=collection,
+        )  # fmt: skip
 
     def _contradict(self, e: Entry, stuck: Entry) -> bool:
         """Return whether an operation and `stuck`, which came after it, contradict each other, and
@@ -186,11 +146,12 @@ class Diagnoser:
             "first": first and first.pair, "first_did": first and clause(first),
             "first_end": first and self._times.return_time(first),
         }  # fmt: skip
+        shown = first is not None and any(e.call == first.call for e in self._core)
         diagnosis = Diagnosis(
             id=id,
             keys=keys,
             value=value,
-            first=None if first is None or first.pair is None else first.pair.invoke.index,
+            first=first.pair.invoke.index if shown and first and first.pair else None,
             wrong=wrong.pair.invoke.index,
             was_read=was_read,
             may_be_lost=may_be_lost,
@@ -207,7 +168,3 @@ def _type_of(found: Missing) -> str:
     if found.is_lost:
         return "lost-write"
     return "non-monotonic-read" if found.known.read else "stale-read"
-
-
-def _contains(written: Any, value: Hashable) -> bool:
-    return bool(written == value) or (isinstance(written, tuple) and value in written)

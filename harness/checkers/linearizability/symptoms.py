@@ -1,5 +1,5 @@
 """Recognizes the common reasons why a counterexample is not linearizable: a read that lacks an
-earlier value, and a read that has an element more often than it was inserted.
+earlier value, has an element twice, or has a value that nobody had written successfully.
 
 A counterexample is minimal, so it can't show whether a missing value came back. That question, and
 how often an element was inserted, are answered from all operations on the key.
@@ -8,18 +8,26 @@ how often an element was inserted, are answered from all operations on the key.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.checkers.accesses import OVERWRITES, READS, REMOVALS, Access, accesses, element_of
+from harness.checkers.accesses import (
+    INSERTS,
+    OVERWRITES,
+    READS,
+    REMOVALS,
+    Access,
+    accesses,
+    element_of,
+)
 from harness.checkers.linearizability.actions import shown_value
 from harness.checkers.linearizability.entry import Entry
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
-from harness.models.base import Model, Texts
+from harness.models.base import Model, Registers, Texts
 from harness.models.fields import Hash, SortedSet
 
 
@@ -54,11 +62,28 @@ class Duplicate(NamedTuple):
     times: int
 
 
+class Unwritten(NamedTuple):
+    """A value that a read returned although no write of it had begun, other than ones that failed.
+    `write`: a failed write, else the first write after the read, if there is any."""
+
+    value: Any
+    is_element: bool
+    write: Pair | None
+
+
 class KeyHistory:
     """All operations on one key that did not fail. `entries` are in order of invocation and have no
-    pairs, which are costly to make for a large file; `pairs` has them by `Entry.call`."""
+    pairs, which are costly to make for a large file; `pairs` has them by `Entry.call`. `attempts`:
+    returns all operations on the key, including those that failed."""
 
-    def __init__(self, entries: Sequence[Entry], pairs: Mapping[int, Pair], model: Model) -> None:
+    def __init__(
+        self,
+        entries: Sequence[Entry],
+        pairs: Mapping[int, Pair],
+        model: Model,
+        attempts: Callable[[], Iterable[Pair]] = tuple,
+    ) -> None:
+        self._attempts = attempts
         self._entries = entries
         self._pairs = pairs
         self._model = model
@@ -72,10 +97,19 @@ class KeyHistory:
         """Whether the key is a string to which clients append."""
         return isinstance(self._model, Texts) and "append" in self.names
 
-    @property
+    @cached_property
     def is_register(self) -> bool:
         """Whether every state is the initial one or a value that one operation wrote."""
-        return all(f in READS or f in OVERWRITES or f.startswith("cas") for f in self.names)
+        is_compound = isinstance(self._model.init(), tuple | frozenset)
+        return isinstance(self._model, Registers) or (
+            not is_compound
+            and all(f in READS or f in OVERWRITES or f.startswith("cas") for f in self.names)
+        )
+
+    @cached_property
+    def has_elements(self) -> bool:
+        """Whether a list that a read returns consists of elements that clients insert."""
+        return not INSERTS.isdisjoint(self.names) or self._model.init() in ((), frozenset())
 
     def missing(self, core: Sequence[Entry], prefer: Sequence[Any] = ()) -> Missing | None:
         """Return the value that a read of a counterexample lacks, if there is one. `prefer`: the
@@ -107,18 +141,49 @@ class KeyHistory:
                         return Duplicate(writers[0], wrong, seen.part, value, times)
         return None
 
-    def is_composed(self, value: Any) -> bool:
-        """Return whether a text is a concatenation of what clients wrote."""
-        return self._compositions(_text(value))[0] > 0
+    def unwritten(self, read: Entry, core: Sequence[Entry]) -> Unwritten | None:
+        """Return a value of a read that no write explains, if there is one."""
+        seen = next(self._accesses(read), None)
+        if seen is None or read.f not in READS or seen.part is not None or _end(read) == OPEN:
+            return None
+        if self.is_text:
+            values = [] if self._compositions(seen.value)[0] else [seen.value]
+        elif seen.collection:  # the elements that the core has kept
+            kept = read.value if isinstance(read.value, tuple) else ()
+            values = [each for each in seen.value if freeze(each) in kept]
+        else:  # a sum or a token is not written by anybody
+            values = [seen.value] if self.is_register else []
+        initial = self._model.init()
+        for value in values:
+            is_initial = freeze(value) in initial if isinstance(initial, tuple | frozenset) else (
+                _text(value) == _text(initial)
+            )  # fmt: skip
+            if value is None or is_initial or any(self._writes(e, value) for e in core):
+                continue
+            attempts = (
+                Entry(p.invoke.f, None, False, 0, OPEN, p, read.keyed) for p in self._attempts()
+            )
+            writes = [e.pair for e in attempts if e.pair is not None and self._writes(e, value)]
+            in_time = [pair for pair in writes if pair.invoke.index < _end(read)]
+            if all(pair.type == "fail" for pair in in_time):
+                return Unwritten(
+                    value, value is not seen.value, next(iter(in_time or writes), None)
+                )
+        return None
 
     # --- what operations did
 
     def _accesses(self, e: Entry) -> Iterator[Access]:
         if isinstance(self._model, Hash | SortedSet):
             return  # their operations have the names of others, but values of another shape
-        for each in accesses(e.f, _as_lists(shown_value(e))):
-            # A text is treated as a collection of the strings that it contains.
-            yield each._replace(value=_text(each.value), collection=True) if self.is_text else each
+        value = _as_lists(shown_value(e))
+        for each in accesses(e.f, value):
+            if self.is_text:  # it is treated as a collection of the strings that it contains
+                yield each._replace(value=_text(each.value), collection=True)
+            elif each.read and each.part is None and isinstance(value, list):
+                yield each._replace(collection=each.collection and self.has_elements)
+            else:
+                yield each
 
     def _with_pair(self, e: Entry) -> Entry:
         return replace(e, pair=self._pairs[e.call], model=self._model)
@@ -131,6 +196,9 @@ class KeyHistory:
         for e in self._entries:
             if e.call > after and (every or _mentions(e.value, frozen)):
                 yield self._with_pair(e)
+
+    def _writes(self, e: Entry, value: Any) -> bool:
+        return any(not a.read and not a.removed and a.value == value for a in self._accesses(e))
 
     def _writers(self, part: Any, value: Any, reader: Entry) -> list[Entry]:
         """Return an operation for each time that a value was, or may have been, written."""
@@ -189,6 +257,8 @@ class KeyHistory:
             return not known.read
         if known.collection or not (self.is_register or seen.part is not None):
             return False
+        if known.read and not any(self._writes(e, known.value) for e in core):
+            return False  # nothing shows that this value is the newer one
         same = [
             (e, each.read)
             for e in core

@@ -3,7 +3,7 @@ prefixes, and an explanation."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
 from harness.checkers.linearizability import dependencies
@@ -18,7 +18,6 @@ from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrunk
 from harness.checkers.linearizability.symptoms import KeyHistory
 from harness.checkers.witness import Order, Witness
-from harness.history import Pair
 from harness.history.columns import OPEN
 from harness.models.base import Model
 from harness.models.transactions import Transactions
@@ -81,17 +80,11 @@ def _index(e: Entry) -> int:
     return e.pair.invoke.index if e.pair is not None else e.call
 
 
-def witness_of(
-    core: Core,
-    model: Model,
-    key: Hashable,
-    history: KeyHistory,
-    attempts: Callable[[], Iterable[Pair]] = tuple,
-) -> Explained:
+def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> Explained:
     """Return the witness of a core whose entries have their pairs. See `Diagnoser`."""
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
-    diagnosis, sentence = Diagnoser(core, model, key, history, attempts).diagnose(stuck)
+    diagnosis, sentence = Diagnoser(core, model, key, history).diagnose(stuck)
     return _explained(
         core.entries,
         stuck,

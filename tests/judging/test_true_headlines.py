@@ -1,0 +1,181 @@
+"""Every statement of a headline is true of the history, for random violations of every model."""
+
+from __future__ import annotations
+
+import random
+from itertools import islice
+
+import pytest
+
+from harness.checkers.linearizability.checker import OPEN, Linearizable
+from harness.history.columns import DIFFERED
+from harness.history.events import FaultBegan, FaultEnded, Primaries
+from harness.history.record import Results
+from harness.history.recorded import Recorded
+from harness.judging.headline import LONGEST, with_headlines
+from harness.running.resolving import make_workload, promises_of
+from tests.checkers.claims.recorded.lies import KINDS, OF_WORKLOADS, told
+from tests.checkers.claims.recorded.test_recorded_lies import UNJUDGED, WORKLOADS, recorded_run
+from tests.judging.statements import false_statements
+from tests.judging.test_headline import with_events
+from tests.support.brute_force import random_history
+from tests.support.claims import MS, Row, overlapping
+from tests.support.model_cases import CASES
+
+HISTORIES_PER_CASE = 30
+HISTORIES_PER_WORKLOAD = 8
+NODES = "n1", "n2", "n3"
+# A failed comparison that does not return the value has no form in the history of a run.
+MODELS = [name for name in CASES if "keeps-to-itself" not in name]
+
+
+def plain(value):
+    """Return a value of a model as a history has it."""
+    assert value is not DIFFERED
+    if isinstance(value, tuple) and value and value[0] in [("amount", n) for n in range(4)]:
+        return dict(value)
+    return [plain(each) for each in value] if isinstance(value, tuple) else value
+
+
+def corrupted(row: Row, rng: random.Random) -> Row:
+    """Return an operation that failed although it took effect, or whose result is changed."""
+    key, value = row.answered
+    if row.f not in ("read", "get"):
+        return row._replace(type="fail") if row.f != "txn" else row
+    if isinstance(value, list) and value and isinstance(value[0], int):
+        i = rng.randrange(len(value))
+        value = rng.choice([value[:i] + value[i + 1 :], value[: i + 1] + value[i:]])
+    elif isinstance(value, int | str):
+        value = value * 2 if isinstance(value, str) else value + rng.choice([1, 50])
+    return row._replace(answered=[key, value])
+
+
+def random_run(name: str, rng: random.Random) -> Recorded:
+    """Return a history of a model at three nodes, with faults and promotions at random times."""
+    model, ask, answer = CASES[name]
+    rows = []
+    for e in random_history(model, ask, answer, rng, operations=rng.randint(4, 10)):
+        value = plain(e.value)
+        asked = value[0] if e.known and e.f in ("append", "add", "push") and (
+            isinstance(value, list) and name != "sorted-set"
+        ) else value  # fmt: skip
+        ret = None if e.ret == OPEN else 100 * e.ret + 50
+        rows.append(
+            Row(e.f, "ok", [7, asked], [7, value], 100 * e.call, ret, node=rng.choice(NODES))
+        )
+    if rng.random() < 0.5 and (done := [i for i, row in enumerate(rows) if row.ret]):
+        i = rng.choice(done)
+        rows[i] = corrupted(rows[i], rng)
+    recorded = overlapping(rows)
+    for op in recorded.history:
+        op.node = None if op.type == "invoke" else op.node
+    return with_events(recorded, *random_events(rng, recorded.ended_at // MS + 1))
+
+
+def random_events(rng: random.Random, end_ms: int):
+    for number in range(rng.randrange(4)):
+        node, other = rng.sample(NODES, 2)
+        cut = {"grudge": {node: [other], other: [node]}}
+        fault, did = rng.choice(
+            [("kill", {"node": node}), ("pause", {"node": node}), ("partition", cut)]
+        )
+        start = rng.randrange(end_ms)
+        yield start, FaultBegan(fault=fault, number=number, did=did)
+        ended = FaultEnded(fault=fault, number=number, effective=rng.random() < 0.8)
+        yield start + rng.randint(1, 500), ended
+    times = sorted(rng.randrange(1, end_ms + 2000) * MS for _ in range(rng.randrange(3)))
+    changes = [(at, "s1", node) for at, node in zip([0, *times], NODES, strict=False)]
+    yield end_ms + 3000, Primaries(changes=changes)
+
+
+def false_in(recorded: Recorded, claims) -> list:
+    """Return the false statements of the headline of each claim."""
+    results = with_headlines(Results(valid=False, why="", expect="valid", claims=claims), recorded)
+    found = []
+    for violation in {each.claim: each for each in reversed(results.violations)}.values():
+        headline = results.claims[violation.claim].headline
+        assert len(headline) < LONGEST
+        assert violation.operations, violation.sentence
+        found += [(what, headline) for what in false_statements(headline, violation, recorded)]
+    return found
+
+
+def invalid_runs(name: str, rng: random.Random):
+    for _ in range(200 * HISTORIES_PER_CASE):
+        recorded = random_run(name, rng)
+        verdict = Linearizable(CASES[name][0]).check(recorded)
+        if verdict.valid is False:
+            yield recorded, {"linearizable": verdict}
+
+
+def test_there_are_at_least_a_thousand_histories() -> None:
+    assert len(MODELS) * HISTORIES_PER_CASE >= 1000
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_headlines_of_a_model_are_true(name: str) -> None:
+    runs = list(islice(invalid_runs(name, random.Random(name)), HISTORIES_PER_CASE))
+    assert len(runs) == HISTORIES_PER_CASE
+    assert [each for run in runs for each in false_in(*run)] == []
+
+
+def invalid_claims(workload: str, rng: random.Random):
+    right = recorded_run(workload, 1, 0.3)
+    record = right.record
+    made = make_workload(
+        record.spec, record.nodes, record.target, record.prefix, promises=promises_of(record)
+    )
+    # Shrinking a long history of a queue takes seconds, and `MODELS` has short ones.
+    skipped = UNJUDGED | {"sessions"} | ({"linearizable"} if workload == "queue" else set())
+    kinds = [kind for kind in OF_WORKLOADS.get(workload, KINDS) if kind != "an answer dropped"]
+    for _ in range(200 * HISTORIES_PER_WORKLOAD):
+        history = told(rng.choice(kinds), workload, right.history, rng, right.final_index)
+        if history is not None:
+            recorded = Recorded(history, record, fenced=right.fenced)
+            checkers = {n: each for n, each in made.claims().items() if n not in skipped}
+            checked = {name: checker.check(recorded) for name, checker in checkers.items()}
+            if broken := {n: v for n, v in checked.items() if v.valid is False and v.judged}:
+                yield recorded, broken
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_headlines_of_a_workload_are_true(workload: str) -> None:
+    """This covers the checkers without a model, and the models lease, expiring and redis."""
+    runs = list(islice(invalid_claims(workload, random.Random(workload)), HISTORIES_PER_WORKLOAD))
+    assert len(runs) == HISTORIES_PER_WORKLOAD
+    assert [each for run in runs for each in false_in(*run)] == []
+
+
+def stale_read_after_a_kill():
+    rows = [Row("add", "ok", [7, 1], [7, 1], 10, 11), Row("read", "ok", [7, None], [7, []], 30, 31),
+            Row("read", "ok", [7, None], [7, [1]], 40, 41)]  # fmt: skip
+    killed = [
+        (at + 1 if ends else at, FaultEnded(fault="kill", number=at, effective=True) if ends
+         else FaultBegan(fault="kill", number=at, did={"node": node}))
+        for at, node in ((2, "n2"), (20, "n1")) for ends in (False, True)
+    ]  # fmt: skip
+    recorded = with_events(overlapping(rows), *killed)
+    claims = {"linearizable": Linearizable(CASES["set"][0]).check(recorded)}
+    results = with_headlines(Results(valid=False, why="", expect="valid", claims=claims), recorded)
+    return results, recorded
+
+
+@pytest.mark.parametrize(
+    ("true", "false"),
+    [
+        ("A stale read of", "A lost write on"),
+        ("key 7", "key 8"),
+        ("n1 was killed", "n2 was killed"),
+        ("n1 was killed", "n2 was promoted"),
+        ("n1 acknowledged 1", "n1 acknowledged 2"),
+        ("n1 acknowledged", "n3 acknowledged"),
+        ("read at n1", "read at n2"),
+        ("returned nothing", "returned 5"),
+    ],
+)
+def test_the_oracle_notices_each_false_statement(true: str, false: str) -> None:
+    results, recorded = stale_read_after_a_kill()
+    (violation,) = results.violations
+    assert true in results.headline
+    assert not false_statements(results.headline, violation, recorded)
+    assert false_statements(results.headline.replace(true, false), violation, recorded)

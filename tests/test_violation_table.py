@@ -1,0 +1,62 @@
+"""The table of violations, and advice that carries its options as data."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+import harness
+from harness.history.record import Results, Verdict
+from harness.report.advice import advice
+from harness.suggestions import Suggestion, options_of
+from harness.violations import RANKS, TYPES, type_of
+from harness.violations.wording import _compiled
+from tests.support.claims import record
+
+
+@pytest.mark.parametrize("id", TYPES)
+def test_an_entry_is_well_formed(id: str) -> None:
+    type = TYPES[id]
+    assert re.fullmatch(r"[A-Za-z0-9]+(-[a-z0-9]+)*", id)
+    assert type.rank in RANKS
+    assert type.heading or not type.summary
+    for template in (type.sentence, type.heading, type.summary):
+        _compiled(template)
+
+
+def test_every_type_with_a_sentence_is_reported_by_some_checker() -> None:
+    sources = "".join(p.read_text() for p in Path(harness.__file__).parent.rglob("*.py"))
+    assert [id for id, type in TYPES.items() if type.sentence and f'"{id}"' not in sources] == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "id"),
+    [
+        ("acknowledged elements are lost", "element-lost"),
+        ("sums are lower than the acknowledged increments before them", "increments-lost"),
+        ("a new or restarted primary lacks what was there before", "lost-write"),
+        ("no order of the operations explains the answers", "not-linearizable"),
+        ("availability", "availability"),
+        ("Orders were sold twice!", "orders-were-sold-twice"),
+    ],
+)
+def test_a_kind_that_was_stored_without_an_id_gets_one(kind: str, id: str) -> None:
+    assert type_of(kind).id == id
+
+
+def test_advice_takes_its_options_from_data() -> None:
+    sentence = Suggestion("Unlike --option a=1, {options} helps.", {"save": "60 1"})
+    stored = replace(
+        record(options={"save": "0"}), remedies=[str(sentence)],
+        suggested_options={str(sentence): options_of(sentence)},
+    )  # fmt: skip
+    claims = {"set": Verdict(valid=False, why="")}
+    first, *_ = advice(stored, Results(valid=False, why="", expect="valid", claims=claims))
+    assert re.findall(r"--option ('.*?'|\S+)", first.command) == ["'save=60 1'"]
+
+
+def test_advice_of_earlier_releases_has_its_options_in_the_text() -> None:
+    assert options_of("Try --option lease-ms=5 --option b=1.5.") == {"lease-ms": "5", "b": "1.5"}
