@@ -33,7 +33,8 @@ class Group(msgspec.Struct, kw_only=True):
     """Failures with the same `Signature`. `folder`: below that of the hunt. `headline`, `command`:
     of the run that shows it best, the shrunk one if there is one. `number`: of the run that showed
     it first, counted from 0, and `spent_s`: the time that the hunt had taken then. `shrunk`: None
-    as long as nobody has tried."""
+    as long as nobody has tried. `by_kind`: c9740fa9 started the group, which has the runs of one
+    `kind`; several such groups may have one `id`."""
 
     claim: str
     id: str = ""
@@ -46,11 +47,13 @@ class Group(msgspec.Struct, kw_only=True):
     spent_s: float
     times: int = 0
     shrunk: bool | None = None
+    by_kind: bool = False
 
     @property
     def what(self) -> str:
         type = type_of(self.kind, self.id)
-        parts = [self.claim, "" if type.id == self.claim else type.many, self.cause]
+        wording = self.kind if self.by_kind else type.many
+        parts = [self.claim, "" if type.id == self.claim else wording, self.cause]
         return ": ".join(filter(None, parts))
 
 
@@ -81,7 +84,7 @@ class Groups:
             group = Group(
                 claim=its.claim, id=its.type.id, kind=its.kind, cause=its.cause,
                 folder=self._name(its), headline=outcome.headline, command=outcome.spec.command(),
-                number=number, spent_s=round(spent_s, 1),
+                number=number, spent_s=round(spent_s, 1), by_kind=not its.id,
             )  # fmt: skip
             self._groups[its] = group
             if files:

@@ -142,7 +142,7 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
     stored = json.loads((tmp_path / FILE).read_text())
     stored["asked"]["runs"] = 16
     for group in stored["groups"]:
-        del group["id"], group["cause"]
+        del group["id"], group["cause"], group["by_kind"]
     (tmp_path / FILE).write_text(json.dumps(stored))
     after = hunt(tmp_path, answer=failing(*signatures), found=begun(tmp_path))
     assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
@@ -152,6 +152,7 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
         (g.folder, g.kind, 2 * g.times) for g in before.groups
     ]
     assert {group.id for group in after.groups} == {"lost-write", "not-linearizable"}
+    assert len({group.what for group in after.groups}) == 3
 
 
 def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:
