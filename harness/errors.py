@@ -58,3 +58,11 @@ class LoginRefused(Unreachable):
 
 class Interrupted(Exception):
     """Ctrl-C during a run; the message names the history that was kept."""
+
+
+def reason(error: BaseException) -> str:
+    """Return why a request to a server or an environment failed, for a history or a verdict. The
+    name of the exception's class means nothing to their readers."""
+    if isinstance(error, TimeoutError) and not str(error):
+        return "timed out"
+    return str(error) or "the connection was closed"

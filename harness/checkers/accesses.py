@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.history.columns import freeze
+
 READS: Final = frozenset({"read", "get"})
 OVERWRITES: Final = frozenset({"write", "put", "set"})
 INSERTS: Final = frozenset({"append", "add", "push", "insert", "enqueue"})
@@ -80,7 +82,8 @@ def _is_command(arguments: Sequence[Any]) -> bool:
 def _steps(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
     """Yield for each key what a transaction read of other ones, and what it left there."""
     wrote: dict[Any, list[Access]] = {}
-    for what, key, value in steps:
+    for what, name, value in steps:
+        key = freeze(name)
         if what in ("r", "read"):
             if key not in wrote or wrote[key][-1].collection:  # else it reads its own write
                 yield Access(key, value, isinstance(value, list), read=True)

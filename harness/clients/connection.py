@@ -25,6 +25,7 @@ from redis.backoff import NoBackoff
 from harness.clients import replies
 from harness.clients.parsers import ASYNC_PARSER
 from harness.clients.replies import WrongReply
+from harness.errors import reason
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
@@ -150,8 +151,7 @@ class RedisConnection:
                 await self._handshake()
         except (rx.RedisError, OSError, TimeoutError, WrongReply) as e:
             await self.close()
-            what = str(e) if isinstance(e, WrongReply) else f"{type(e).__name__}: {e}"
-            failed = ConnectFailed(" ".join(what.split())[:160])
+            failed = ConnectFailed(" ".join(reason(e).split())[:160])
             failed.wrong_reply = isinstance(e, WrongReply)
             raise failed from e
         except asyncio.CancelledError:  # whoever waits for it has given up

@@ -14,6 +14,7 @@ from typing import Final, Literal
 import redis.exceptions as rx
 
 from harness.clients.replies import WrongReply
+from harness.errors import reason
 from harness.history.operations import OpType, unclassified, wrong_reply
 
 # How an operation reaches the server, and the error codes that mean "not executed" then. A script
@@ -96,5 +97,5 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
     elif isinstance(error, rx.ConnectionError | OSError | EOFError):
         label = f"connection: {text}"
     else:
-        label = unclassified(f"{type(error).__name__}: {text}")
+        label = unclassified(text or reason(error))
     return ("fail" if read or definite else "info"), label

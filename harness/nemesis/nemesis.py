@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Op
@@ -54,7 +54,7 @@ class Nemesis:
                     else self._end(name, number)
                 )
         except (EnvironmentFailed, OSError, TimeoutError) as e:
-            return op.completed("info", error=f"{type(e).__name__}: {e}"[:300])
+            return op.completed("info", error=reason(e)[:300])
         return op.completed("info", value=events.completed(what))
 
     async def _begin(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:

@@ -18,7 +18,7 @@ import redis.exceptions as rx
 from harness.clients import ConnectFailed, error_code
 from harness.clients.outcomes import REROUTED
 from harness.environments.protocol import Environment
-from harness.errors import EnvironmentFailed, Unfinished
+from harness.errors import EnvironmentFailed, Unfinished, reason
 from harness.history.events import Settled
 from harness.targets import ReconnectsSlowly, Target
 from harness.topology import Shard, slot_of
@@ -103,7 +103,7 @@ async def _await_write(
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
                 if isinstance(e, rx.ResponseError) and error_code(e) not in REFUSES_WRITES:
                     return  # it has no such command, or this user may not send it
-                error = f"{now.primary}: {type(e).__name__} {e}"
+                error = f"{now.primary}: {reason(e)}"
             finally:
                 await connection.close()
         await asyncio.sleep(EVERY_S)

@@ -15,6 +15,7 @@ from typing import Any, Final
 import redis.exceptions as rx
 
 from harness.clients import DEFINITE_CODES, RedisConnection, error_code, replies, with_roles
+from harness.errors import reason
 from harness.workloads.command_arguments import Word, pick
 
 WATCH: Final = "WATCH"
@@ -76,7 +77,7 @@ async def send_watched(
     except (rx.RedisError, OSError, EOFError) as e:
         await connection.close()  # it may still watch the key
         if ends:  # what the first command did is no part of what failed
-            raise rx.ConnectionError(f"in a transaction: {type(e).__name__}: {e}") from e
+            raise rx.ConnectionError(f"in a transaction: {reason(e)}") from e
         raise
     return [*ends, None if done is None else replies.array("EXEC", done, length=1)], role
 

@@ -389,7 +389,7 @@ def test_a_heal_that_failed_is_retried() -> None:
         nemesis = Nemesis(faults("kill"), s)
         await nemesis.invoke(start("kill", victim="primary"))
         done = await nemesis.invoke(stop("kill"))
-        assert done.error == "EnvironmentFailed: not yet"
+        assert done.error == "not yet"
         assert nemesis.healing() == [FaultEnded(fault="kill")]
         done = await nemesis.invoke(stop("kill"))
         assert done.value["effective"] is True

@@ -216,8 +216,8 @@ def check_columns(
             where = f"key {names[bad[0]]}: " if columns.keys else ""
             if isinstance(e, Spent):
                 failed = f"the budget of {e} was spent before there was a counterexample"
-            else:  # the search has decided, so the verdict stands; the error is for stderr
-                _log.error("extracting a counterexample failed", exc_info=e)
+            else:  # as with a result of a wrong type; the search has decided, so the verdict stands
+                _log.debug("extracting a counterexample failed", exc_info=e)
                 failed = "no counterexample could be extracted"
             why = f"{where}not linearizable; {failed}"
             return Verdict(valid=False, why=why, evidence=evidence)

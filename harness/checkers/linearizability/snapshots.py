@@ -50,8 +50,8 @@ def decided(entries: Sequence[Entry]) -> Outcome | None:
     except Unfit:
         return None
     contradicted = asked.contradicted()
-    if contradicted is not None:
-        return Outcome(False, "element", about=(contradicted,))
+    if contradicted:
+        return Outcome(False, "element", about=contradicted)
     miscounted = asked.miscounted()
     if miscounted:
         core = [entries.index(e) for e in miscounted]

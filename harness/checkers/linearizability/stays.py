@@ -133,12 +133,13 @@ class Questions:
                 if inside and element is not SIZE]  # fmt: skip
         return seen + [(s.entry, element) for s in self.snapshots for element in s.members]
 
-    def contradicted(self) -> Hashable | None:
-        """Return an element of which operations saw what contradicts each other, or None."""
+    def contradicted(self) -> tuple[Hashable, ...]:
+        """Return an element of which operations saw what contradicts each other, if there is
+        one. It is in a tuple because None can be an element."""
         last = dict.fromkeys(self.stays, -1)  # the last call that saw it
         for e, element in self.seen():
             if element not in last or e.ret < self.stays[element].add.call:
-                return element
+                return (element,)
             last[element] = max(last[element], e.call)
         until = {
             element: max(stay.remove.call if stay.remove is not None else OPEN, last[element])
@@ -146,11 +147,11 @@ class Questions:
         }
         for element, stay in self.stays.items():
             if stay.remove is not None and stay.remove.ret < last[element]:
-                return element
+                return (element,)
         for e, element, inside in self.questions:
             its = None if inside else self.stays.get(element)
             if its is not None and its.begun < e.call and e.ret < until[element]:
-                return element
+                return (element,)
         waiting = sorted(self.stays, key=lambda element: -self.stays[element].begun)
         there: dict[Hashable, int] = {}
         for s in sorted(self.snapshots, key=lambda s: s.entry.call):
@@ -161,8 +162,8 @@ class Questions:
                 del there[element]
             for element, end in there.items():
                 if end > s.entry.ret and element not in s.members:
-                    return element
-        return None
+                    return (element,)
+        return ()
 
     def miscounted(self) -> list[Entry]:
         """Return a question for the size, of which the answer is one that the set can't have had

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, reason
 from harness.targets import Digests, LogEntry
 from targets.engine.protocol import Engine
 from targets.engine.rdb import Malformed
@@ -67,7 +67,7 @@ class AuditedLog:
                 if data is not None
             }
         except (OSError, ValueError, EnvironmentFailed, Unreachable, *ERRORS) as e:
-            return Replayed(), Digests(shard=self._shard, error=f"{type(e).__name__}: {e}"[:200])
+            return Replayed(), Digests(shard=self._shard, error=reason(e)[:200])
         return found.log, recorded(self._shard, self.collector, found, at_nodes | in_snapshots)
 
     async def _settled(self, objects: ObjectStore | None, nodes: NodeData) -> Look:

@@ -354,6 +354,12 @@ def test_elements_may_be_lists() -> None:
     assert "without [1, 2], although" in verdict.why
 
 
+def test_nil_in_a_read_of_a_set_has_a_counterexample() -> None:
+    verdict = judged(Set(), ("add", [1, True]), ("contains", [1, True]), ("read", [None, 1]))
+    assert verdict.valid is False
+    assert verdict.evidence["witnesses"]
+
+
 def test_a_window_of_a_set_does_not_begin_empty() -> None:
     verdict = judged(
         Set(), ("add", 1), ("contains", [1, True]), ("add", 2), ("remove", 2), ("add", 2),
@@ -427,6 +433,7 @@ def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) 
         raise TypeError("a broken model")
 
     monkeypatch.setattr(shrink, "shrunk", broken)
+    caplog.set_level("DEBUG")
     verdict = judged(Register(), ("write", 1), ("read", 2))
     assert verdict.valid is False
     assert verdict.why == "not linearizable; no counterexample could be extracted"
