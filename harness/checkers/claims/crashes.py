@@ -6,6 +6,7 @@ unexpected exits, such as a SIGKILL or a port conflict, prove nothing, and `cove
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -41,6 +42,9 @@ _ALARMS: Final[Mapping[str, CrashKind]] = {
     "ASSERTION FAILED": "assertion",
     "crashed by signal": "signal",
 }
+# A server may stop deliberately when its disk fails. A replica of Redis 7 does so with a panic,
+# "Replica was unable to write command to disk", at any time until it has saved again.
+_DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 
 
@@ -148,6 +152,12 @@ def _permits(
     end = (ended.ended or ended.time) if ended else began.ended if began.error else None
     active = end is None or earliest <= end + EXIT_DELAY_NS
     may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
+    same_start = end is None or (crash.after or 0) <= end
+    gave_up = crash.kind == "assertion" and _DISK_ERROR.search(crash.quote)
+    # Without a line of the log, as in runs of earlier releases, an abort may be such a panic.
+    may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
+    if "fails" in did and same_start and (gave_up or may_have_given_up):
+        return f"{kind} permits a server to stop when it can't write"
     if promise is None:
         if may_have_loaded or (active and (alters_data or kind.startswith("clock-"))):
             return f"the target does not describe its behavior under {kind}"

@@ -17,6 +17,7 @@ from harness.checkers.claims.coverage import Coverage
 from harness.checkers.claims.crashes import Crashes
 from harness.cli.commands import run_command
 from harness.environments.protocol import ProcessSpec
+from harness.errors import EnvironmentFailed
 from harness.history import History
 from harness.history.events import (
     Alarm,
@@ -37,6 +38,7 @@ from targets.replicated.redis_model.target import RedisModel
 from tests.support.claims import record
 
 S = 10**9
+TRUNCATED = "Fatal error: the truncated file is not the last file"
 BINDS, NOTHING = Promise("it holds"), Promise("it may not", binds=False)
 DISK = {"node": "n1", "fails": "write"}
 DID = {"full-disk": DISK, "power": {"nodes": ["n1"]}, "damage": {"process": "n1", "file": "log"}}
@@ -101,6 +103,20 @@ def test_a_fault_excuses_only_the_crashes_that_it_may_explain(
     assert valid is False or kind in verdict.why
 
 
+def test_a_deliberate_panic_on_a_failing_disk_is_no_violation() -> None:
+    quote = "Guru Meditation: Replica was unable to write command to disk. #server.c:3890"
+    panic = replace(crash("assertion", 30), quote=quote)
+    aborted = ProcessEnded(process="n1", code=-6, what="ended by itself with code -6")
+
+    def valid(event: What) -> object:
+        return Crashes().check(run_with(*fault("full-disk"), (60, event), full_disk=BINDS)).valid
+
+    assert valid(panic) == valid(aborted) == "unknown"
+    assert valid(replace(panic, process="n2")) is False
+    assert valid(replace(panic, after=25 * S)) is False
+    assert valid(replace(panic, quote="==> aof.c:1 'len > 0' is not true")) is False
+
+
 def test_an_exit_on_a_failing_disk_needs_a_promise() -> None:
     events = fault("full-disk", node="n1", gave_up=True)
     assert Crashes().check(run_with(*events, full_disk=BINDS)).valid is True
@@ -114,7 +130,7 @@ def test_an_exit_on_a_failing_disk_needs_a_promise() -> None:
         (139, "", "crashed by signal", "fatal-signal"),
         (-6, "", "ASSERTION FAILED", "assertion-failed"),
         (None, "", "crashed by signal", "fatal-signal"),
-        (1, "Fatal error: the truncated file is not the last file", None, "data-refused"),
+        (1, TRUNCATED, None, "data-refused"),
         (1, "Background AOF rewrite finished successfully", None, None),
         (-6, "", "Out Of Memory allocating", None),
         (-9, "Fatal error loading the DB", None, None),
@@ -160,6 +176,31 @@ class FailingAtOnce(Failing):
     after_s = 0.0
 
 
+class Refusing(RedisModel):
+    """n3 exits at its first start, after 3 s, and refuses its data at the second."""
+
+    def spec(self, node: str) -> ProcessSpec:
+        made = super().spec(node)
+        starts = sum(each.process == node for each in self.env.exits)
+        if node != "n3" or starts > 1:
+            return made
+
+        async def main(host: Host) -> None:
+            assert made.main is not None
+            if starts:
+                raise SystemExit(TRUNCATED)
+            await asyncio.wait([asyncio.ensure_future(made.main(host))], timeout=3)
+            raise SystemExit("giving up")
+
+        return replace_spec(made, main=main)
+
+    async def restart(self, node: str) -> None:
+        try:
+            await super().restart(node)
+        except EnvironmentFailed:
+            await super().restart(node)
+
+
 def simulated(folder: Path, target: str, nemesis: str = "none") -> tuple[Spec, Results]:
     spec = Spec(
         target=f"{__name__}:{target}", environment="simulated", nemesis=nemesis, time_limit_s=6,
@@ -175,6 +216,14 @@ def test_a_restart_hides_no_crash_and_a_baseline_can_list_it(tmp_path: Path) -> 
     assert results.why.endswith("AssertionError: odd 1")
     assert results.headline.startswith("A failed assertion on n3: AssertionError at test_crashes")
     assert Gate(baseline=[Known(claim="crashes")]).outcome(spec, results).code == 0
+
+
+def test_each_exit_is_quoted_from_its_own_start(tmp_path: Path) -> None:
+    _, results = simulated(tmp_path, "Refusing", "slow")
+    (finding,) = results.claims["crashes"].evidence["findings"]
+    assert (finding["id"], finding["cause"]) == ("data-refused", TRUNCATED)
+    assert results.claims["coverage"].why.endswith("giving up")
+    assert results.claims["recovers"].valid is True
 
 
 def test_a_crash_that_aborts_the_run_gets_a_verdict(tmp_path: Path) -> None:
