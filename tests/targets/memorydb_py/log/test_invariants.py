@@ -40,8 +40,7 @@ CASES = {
         "the commit index falls from",
     ),
     "a committed record is replaced": Case(
-        [("Terms.vote", "(vote.last_term, vote.last_index) >= (store.index.term_at(last), last)",
-          "True")],
+        [("Terms.vote", "self._is_new_enough(vote)", "True")],
         "record ",
     ),
     "two votes in a term": Case(
