@@ -24,7 +24,14 @@ from pathlib import Path
 from harness.environments import listeners
 from harness.environments.preload.orders import OWN
 from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
-from harness.environments.protocol import Exit, ProcessSpec, count_lines, damaged_bit, was_killed
+from harness.environments.protocol import (
+    Exit,
+    ProcessSpec,
+    count_lines,
+    damaged_bit,
+    newest_segment,
+    was_killed,
+)
 from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
@@ -103,6 +110,9 @@ class Processes:
         files = [p for p in found if p.is_file() and "damaged-" not in p.name]
         files = [p for p in files if OWN not in p.relative_to(self._run_dir).parts]
         size, path = max(((p.stat().st_size, p) for p in files), default=(0, Path()))
+        if size and part < 0:
+            path = Path(newest_segment(str(path), (str(p) for p in files if p.stat().st_size)))
+            size = path.stat().st_size
         if not size:
             return None
         place, bit = damaged_bit(size, part)

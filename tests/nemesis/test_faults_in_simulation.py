@@ -8,6 +8,7 @@ import pytest
 
 from harness import campaign
 from harness.campaign import Judged
+from harness.environments.processes import Processes
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.damage import PLACES
@@ -147,3 +148,12 @@ def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path) -> Non
                 bug="damaged-records-forgotten")  # fmt: skip
     campaign.execute(spec, Run(tmp_path / "run"))
     assert campaign.judge(Run(tmp_path / "run")).results.valid is False
+
+
+def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> None:
+    folder = tmp_path / "data" / "az1"
+    folder.mkdir(parents=True)
+    for name, size in (("s1-segment-0-1", 900), ("s1-segment-0-7", 300), ("s1-segment-0-9", 0)):
+        (folder / name).write_bytes(bytes(size))
+    assert Processes(tmp_path, [], lambda: 0).damage("az1", -1 / PLACES) == "s1-segment-0-7"
+    assert (folder / "s1-segment-0-7").read_bytes() == bytes(299) + b"\x80"
