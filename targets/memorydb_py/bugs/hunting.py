@@ -95,7 +95,6 @@ HUNTING = Hunting(
         Trial(nemesis="slow-disk,power-all", options=NEVER, workloads=("replica-reads",) * 2,
               paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0}),
         Trial(nemesis="partition-azs,power-all"),
-        Trial(nemesis="damage", workloads=REGISTER),
         Trial(nemesis="damage-behind", workloads=COUNTER, paced={**FEW, "time_limit_s": 4.5}),
         # What is tolerated does not stop the shard for long.
         Trial(nemesis="partition-azs", workloads=COUNTER, paced=LASTING, bounds=ALL_GO_ON),
@@ -121,6 +120,7 @@ HUNTING = Hunting(
               storm=True, workloads=REGISTER, paced={**STORMY, "time_limit_s": 10.0}),
         Trial(nemesis="move-and-kill", nodes=4, options=TWO, workloads=COUNTER * 2,
               paced={**FEW, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0}),
+        Trial(nemesis="damage"),  # sampled later: `damage-behind` is among the first runs
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     pace=Pace(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
