@@ -129,7 +129,7 @@ def find_crashes(
     name = fatal_signal(code)
     failed = exited and (code is None or signal_of(code) not in _TERMINATING)
     last = own[-1] if own and (failed or name) else None
-    if last is not None and last[1] == "signal" and not last[2].startswith(name or ""):
+    if last is not None and not _explains_exit(last, lines, name):
         last = None
     aborted = name == "SIGABRT" or (failed and code != 0 and name is None)
     if aborted and (last is None or last[2] == "SIGABRT"):  # a panic is the better cause
@@ -153,6 +153,15 @@ def find_crashes(
 
 
 _Report = tuple[int, CrashKind, str]  # the index of its line, its kind, and its cause
+
+
+def _explains_exit(report: _Report, lines: Sequence[str], exit_signal: str | None) -> bool:
+    """Return whether a logged crash is the one that ended the process. The signals may differ if
+    the server wrote the report itself: a crash handler can fault too."""
+    at, kind, cause = report
+    if any(_READY in line.lower() for line in lines[at:]):  # a wrapper restarted the server
+        return False
+    return kind != "signal" or bool(_SIGNAL.match(lines[at])) or cause == (exit_signal or cause)
 
 
 def _reports(lines: Sequence[str]) -> Iterator[_Report]:

@@ -35,6 +35,8 @@ CASES = [
     (SEGV, -9, [("signal", "SIGSEGV in dictFind", False)]),  # killed during its report
     (SEGV.replace("si_code: 1", "si_code: 0"), -11, [("signal", "SIGSEGV", True)]),
     (f"{SEGV}\n{END}\n{READY}", None, [("signal", "SIGSEGV in dictFind", False)]),
+    (f"{REPORT}\n{ABORT}", -11, [("signal", "SIGABRT", True)]),  # its crash handler faults
+    (f"{ASSERTION}\n{END}\n{READY}", 1, [("assertion", ASSERTED, False)]),
     (f"{ASSERTION}\n{ABORT}\n{END}", -6, [("assertion", ASSERTED, True)]),
     (f"{ASSERTION}\n{END}", -11, [("assertion", ASSERTED, True)]),  # as before Redis 6.2
     (f"{ASSERTION.replace('{p}', '{c}')}\n{END}\n{{p}} Background saving terminated by signal 6",
