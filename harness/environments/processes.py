@@ -24,14 +24,7 @@ from pathlib import Path
 from harness.environments import listeners
 from harness.environments.preload.orders import OWN
 from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
-from harness.environments.protocol import (
-    Exit,
-    ProcessSpec,
-    count_lines,
-    damaged_bit,
-    newest_segment,
-    was_killed,
-)
+from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
 from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
@@ -291,6 +284,17 @@ async def _find_daemon(running: _Running) -> bool:
             return True
         await asyncio.sleep(POLL_S)
     return False
+
+
+def was_killed(code: int) -> bool:
+    """Return whether an exit code is that of SIGKILL, as the kernel or a shell reports it. With any
+    other code, a process that the harness tried to kill had already exited."""
+    return code in (-9, 128 + 9)
+
+
+def count_lines(log: str) -> int:
+    """Return the number of lines for `Exit.log_lines`; an unfinished last line counts."""
+    return log.count("\n") + (bool(log) and not log.endswith("\n"))
 
 
 def write_files(folder: Path, spec: ProcessSpec) -> None:

@@ -109,17 +109,6 @@ class Exit:
     log_lines: int | None = None
 
 
-def was_killed(code: int) -> bool:
-    """Return whether an exit code is that of SIGKILL, as the kernel or a shell reports it. With any
-    other code, a process that the harness tried to kill had already exited."""
-    return code in (-9, 128 + 9)
-
-
-def count_lines(log: str) -> int:
-    """Return the number of lines for `Exit.log_lines`; an unfinished last line counts."""
-    return log.count("\n") + (bool(log) and not log.endswith("\n"))
-
-
 @runtime_checkable
 class Environment(Protocol):
     """The place where the nodes of a run live.

@@ -41,8 +41,8 @@ from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.preload.orders import Machine
-from harness.environments.processes import tail
-from harness.environments.protocol import EnvironmentOptions, Exit, count_lines, was_killed
+from harness.environments.processes import count_lines, tail, was_killed
+from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError

@@ -33,14 +33,8 @@ from harness.environments.files_needed import PACKAGES, package_files, server_fi
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
-from harness.environments.processes import tail, write_files
-from harness.environments.protocol import (
-    EnvironmentOptions,
-    Exit,
-    ProcessSpec,
-    count_lines,
-    was_killed,
-)
+from harness.environments.processes import count_lines, tail, was_killed, write_files
+from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError

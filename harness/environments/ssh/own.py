@@ -15,8 +15,8 @@ from harness.binaries import find_server, version_in
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
-from harness.environments.processes import tail
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec, was_killed
+from harness.environments.processes import tail, was_killed
+from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
 from harness.environments.ssh import packages, scripts
