@@ -16,6 +16,7 @@ from harness.checkers.accesses import is_transaction
 from harness.checkers.claims.findings import Finding, keys_of, nodes_of
 from harness.checkers.claims.promotions import Promotions
 from harness.checkers.linearizability.actions import action_text
+from harness.checkers.linearizability.diagnosis import stored_diagnosis
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.witness import Diagnosis, Witness, diagnosis_of_anomaly, witnesses
 from harness.history.columns import OPEN, freeze
@@ -198,10 +199,14 @@ def _of_witness(claim: str, witness: Witness, sentence: str, recorded: Recorded)
         Did(index=index, what=told.get(index) or _recorded_as(recorded.by_index[index]))
         for index in witness.operations
     ]
-    found = witness.diagnosis or Diagnosis(
-        id="not-linearizable",
-        keys=[] if witness.key is None else [witness.key],
-        wrong=next((each["index"] for each in witness.shown if each.get("stuck")), None),
+    found = (
+        witness.diagnosis
+        or stored_diagnosis(witness, recorded)
+        or Diagnosis(
+            id="not-linearizable",
+            keys=[] if witness.key is None else [witness.key],
+            wrong=next((each["index"] for each in witness.shown if each.get("stuck")), None),
+        )
     )
     found, kind = _in_the_run(found, recorded)
     witness = replace(witness, diagnosis=found)

@@ -49,7 +49,7 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
          "process 3 read 1 from the object after it had read 3"),
         ("causal", [*SWAPS, (2, "read", 3)], "read 1 from the object, which was never written"),
         ("set", [(0, "add", 1), (1, "read", [1, 1]), (1, "size", 1)],
-         r"process 1 read \[1, 1\] at event 2, which no state allows"),
+         r"process 1 read \[1, 1\] at event 2, which has 1 twice"),
         ("serializable", [*SKEWED, txn(2, ["r", "x", 2], ["r", "y", None])],
          "event 4 read nothing from y, which event 0 set to 1"),
         ("causal", [*SKEWED, txn(0, ["r", "x", 2], ["r", "y", None])],

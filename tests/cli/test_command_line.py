@@ -103,7 +103,9 @@ def test_demo_shows_both_systems_and_exits_0(nothing_left: Path) -> None:
     assert "no answer either, A's write may yet be lost" in out
     assert "disconnected without a reply" in out
     vanilla, reference = [x.split()[1] for x in out.splitlines() if x.startswith("report ")]
-    assert "a value that was read is lost" in (nothing_left / vanilla).read_text()
+    assert (
+        "a client had read 2, but a read at n2 returned 1" in (nothing_left / vanilla).read_text()
+    )
     for report in (vanilla, reference):
         folder = str((nothing_left / report).parent)
         assert harness(nothing_left, "report", folder)[0] == 0

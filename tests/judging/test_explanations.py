@@ -14,6 +14,7 @@ from harness.checkers.isolation.checker import Isolation
 from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable
 from harness.history.events import FaultBegan, FaultEnded, Primaries
+from harness.judging.violations import violations
 from harness.models.lease import Lease
 from harness.registry import load
 from tests.cli.test_check import checked, jsonl
@@ -98,6 +99,51 @@ def test_a_duplicated_append_is_named(tmp_path, capsys, model, write, read, doub
     assert (code, witness["id"]) == (1, "duplicated-write")
     assert "ab; twice" in witness["sentence"]
     assert "--initial" not in out
+
+
+ADDED, LACKS = ("add", [1, True]), ("read", [])
+OLDER = [("write", 1), ("write", 2), ("read", 1)]
+
+
+@pytest.mark.parametrize(
+    ("model", "operations", "id"),
+    [
+        ("set", [ADDED, LACKS, ("add", [1, False])], "stale-read"),
+        ("set", [ADDED, LACKS, ("add", [2, True])], "lost-write"),
+        ("set", [ADDED, ("remove", [1, True]), ("read", [1])], "lost-removal"),
+        ("set", [ADDED, ("remove", [1, True]), ("read", [1]), ("add", 1), ("read", [1])],
+         "stale-removal"),
+        ("list", [("append", [1, 1]), LACKS, ("append", [2, 2])], "stale-read"),
+        ("cas-register", [*OLDER, ("write", 1), ("read", 1)], "stale-read"),
+        ("cas-register", [*OLDER, ("cas", [2, 3])], "stale-read"),
+        ("text", [("put", "x"), ("append", "a"), ("get", "xax")], "not-linearizable"),
+    ],
+)  # fmt: skip
+def test_other_replies_count_as_evidence(model, operations, id) -> None:
+    rows = [row(f, value, 10 * i, 10 * i + 1) for i, (f, value) in enumerate(operations)]
+    assert linearizable(model, history(rows)).violations[0].id == id
+
+
+def test_a_read_that_overlaps_the_wrong_one_can_return_the_value() -> None:
+    rows = [row("add", 1, 1, 2), row("read", [], 10, 20), row("read", [1], 15, 25)]
+    assert linearizable("set", history(rows)).violations[0].id == "stale-read"
+
+
+def test_a_failed_append_to_a_text_is_named() -> None:
+    rows = [row("append", "a", 1, 2), row("append", "b", 3, 4, type="fail"), row("get", "ab", 5, 6)]
+    assert "writing b had failed" in linearizable("text", history(rows)).headline
+
+
+def test_a_witness_that_was_stored_without_a_diagnosis_keeps_its_kind() -> None:
+    recorded = one_by_one(("add", "ok", [0, 1], [0, 1]), final=[(0, [])])
+    results = linearizable("set", recorded)
+    for witness in results.claims["linearizable"].evidence["witnesses"]:
+        del witness["violation"]
+    (found,) = violations(results, recorded)
+    assert (found.kind, found.rank) == (
+        "acknowledged writes are missing from the last reads",
+        "lost",
+    )
 
 
 def test_a_text_that_two_appends_can_make_is_not_called_duplicated() -> None:

@@ -195,7 +195,7 @@ def test_the_page_renders_in_a_browser(browser: Chrome, tmp_path: Path) -> None:
     dom = browser.page_source
     assert dom.count('class="op stuck"') == 2, "in both drawings"
     assert dom.count('<svg class="still"') == 1
-    assert "a value that was read is lost" in text_of(dom)
+    assert "a value that was read is missing" in text_of(dom)
 
 
 def test_the_viewer_is_checked_with_the_types_of_the_document() -> None:

@@ -262,8 +262,8 @@ def _witnesses(
 ) -> list[Witness]:
     """Return one witness per outcome of a refuted key, those that are easiest to explain first.
     `names`: of the keys, none if there is only one without a name."""
+    from harness.checkers.linearizability.key_history import KeyHistory
     from harness.checkers.linearizability.shrink import shrunk
-    from harness.checkers.linearizability.symptoms import KeyHistory
     from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
     keyed = bool(names)

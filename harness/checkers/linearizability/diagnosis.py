@@ -6,6 +6,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any, Final
 
 from harness.checkers.accesses import READS
+from harness.checkers.claims.findings import keys_of
 from harness.checkers.linearizability.actions import (
     action_text,
     clause,
@@ -15,11 +16,15 @@ from harness.checkers.linearizability.actions import (
 )
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.explanation import Explanation
+from harness.checkers.linearizability.extra_value import duplicate, unwritten
+from harness.checkers.linearizability.key_history import KeyHistory
+from harness.checkers.linearizability.missing_value import Missing, missing_value
 from harness.checkers.linearizability.shrink import Core
-from harness.checkers.linearizability.symptoms import KeyHistory, Missing
-from harness.checkers.witness import Diagnosis
-from harness.history.columns import OPEN, Marker
-from harness.models.base import ANY, KEEP, Model, Versioned
+from harness.checkers.witness import Diagnosis, Witness
+from harness.history import Pair
+from harness.history.columns import OPEN, Marker, freeze
+from harness.history.recorded import Recorded
+from harness.models.base import ANY, KEEP, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
 
@@ -36,12 +41,11 @@ class Diagnoser:
     def __init__(
         self,
         core: Core,
-        model: Model,
         key: Hashable,
         history: KeyHistory,
     ) -> None:
         self._core = core.entries
-        self._model = model
+        self._model: Any = history.model
         self._key = key
         self._history = history
         self._times = Explanation(core)
@@ -53,7 +57,7 @@ class Diagnoser:
         )
 
     def duplicate(self) -> Diagnosed | None:
-        found = self._history.duplicate(self._core)
+        found = duplicate(self._history, self._core)
         if found is None:
             return None
         return self._named(
@@ -61,8 +65,8 @@ class Diagnoser:
         )
 
     def missing(self, prefer: Sequence[Any] = ()) -> Diagnosed | None:
-        """`prefer`: see `KeyHistory.missing`."""
-        found = self._history.missing(self._core, prefer)
+        """`prefer`: see `missing_value`."""
+        found = missing_value(self._history, self._core, prefer)
         if found is None:
             return None
         later = found.returned_by
@@ -93,7 +97,7 @@ class Diagnoser:
         )  # fmt: skip
 
     def _unwritten(self, stuck: Entry) -> Diagnosed | None:
-        found = self._history.unwritten(stuck, self._core)
+        found = unwritten(self._history, self._core, stuck)
         if found is None:
             return None
         write, collection = found.write, found.is_element
@@ -160,6 +164,28 @@ class Diagnoser:
         )
         prefix = f"{noun} {self._key}: " if wrong.keyed else ""
         return diagnosis, prefix + render(type.sentence, fields)
+
+
+def stored_diagnosis(witness: Witness, recorded: Recorded) -> Diagnosis | None:
+    """Return the missing value of a witness that an earlier release stored without a diagnosis."""
+
+    def entry(pair: Pair) -> Entry:
+        known = pair.type == "ok" and pair.done is not None
+        ret = pair.done.index if known and pair.done is not None else OPEN
+        return Entry(
+            pair.invoke.f, freeze(pair.value[1]), known, pair.invoke.index, ret, pair, True
+        )
+
+    of_key = [
+        entry(pair)
+        for pair in recorded.primary_pairs
+        if pair.type != "fail" and keys_of([pair]) == [freeze(witness.key)]
+    ]
+    shown = frozenset(witness.operations)
+    core = Core([e for e in of_key if e.call in shown], None, minimal=False)
+    history = KeyHistory(of_key, recorded.by_index, None)
+    found = Diagnoser(core, witness.key, history).missing()
+    return None if found is None else found[0]
 
 
 def _type_of(found: Missing) -> str:

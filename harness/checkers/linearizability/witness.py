@@ -14,9 +14,9 @@ from harness.checkers.linearizability.actions import (
 from harness.checkers.linearizability.diagnosis import Diagnoser
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.explanation import Explanation, prefix_words
+from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrunk
-from harness.checkers.linearizability.symptoms import KeyHistory
 from harness.checkers.witness import Order, Witness
 from harness.history.columns import OPEN
 from harness.models.base import Model
@@ -84,7 +84,7 @@ def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> 
     """Return the witness of a core whose entries have their pairs. See `Diagnoser`."""
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
-    diagnosis, sentence = Diagnoser(core, model, key, history).diagnose(stuck)
+    diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck)
     return _explained(
         core.entries,
         stuck,
@@ -116,7 +116,7 @@ def witness_of_transactions(
     last = max(few, key=lambda e: e.call)
     # A missing value says more than the name of the cycle that it leads to.
     overwritten = [(edge.key, edge.later) for edge in judged.cycle if edge.kind == "rw"]
-    diagnoser = Diagnoser(shown, model, key, history)
+    diagnoser = Diagnoser(shown, key, history)
     found = None if judged.name == "duplicate-elements" else diagnoser.missing(overwritten)
     if found is None and not judged.name:
         found = diagnoser.unexplained(last)

@@ -17,9 +17,9 @@ from harness.checkers.linearizability.checker import (
     decide_entries,
 )
 from harness.checkers.linearizability.diagnosis import Diagnoser
+from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import as_recorded, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, beginning_with, shrunk
-from harness.checkers.linearizability.symptoms import KeyHistory
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
@@ -443,7 +443,7 @@ def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) 
 def sentence(core: list[Entry], model: Model) -> str:
     """Return what is said about a core that is the whole history."""
     of_key = KeyHistory(core, {e.call: e.pair for e in core}, model)
-    return Diagnoser(Core(core, None, minimal=False), model, None, of_key).diagnose(core[-1])[1]
+    return Diagnoser(Core(core, None, minimal=False), None, of_key).diagnose(core[-1])[1]
 
 
 def test_different_replies_to_commands_are_no_lost_value() -> None:

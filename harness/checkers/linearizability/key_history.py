@@ -1,0 +1,129 @@
+"""All operations on the key of a counterexample.
+
+A counterexample is minimal, so it can't show whether a missing value came back, or how often an
+element was inserted. A diagnosis answers such questions from the whole history of the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from msgspec.structs import replace
+
+from harness.checkers.accesses import INSERTS, OVERWRITES, READS, Access, accesses
+from harness.checkers.linearizability.actions import shown_value
+from harness.checkers.linearizability.entry import Entry
+from harness.history import Pair
+from harness.history.columns import OPEN, freeze
+from harness.models.base import Model, Registers, Texts
+from harness.models.fields import Hash, SortedSet
+
+
+class KeyHistory:
+    """The operations on one key.
+
+    Attributes:
+        entries: Those that did not fail, in order of invocation. They have no pairs, which are
+            costly to make for a large file; `pairs` has those by `Entry.call`.
+        attempts: Returns all operations, including those that failed.
+        model: None if it is not known, as for a stored result.
+    """
+
+    def __init__(
+        self,
+        entries: Sequence[Entry],
+        pairs: Mapping[int, Pair],
+        model: Model | None,
+        attempts: Callable[[], Iterable[Pair]] = tuple,
+    ) -> None:
+        self.entries = entries
+        self.attempts = attempts
+        self.model: Any = model
+        self.initial: Any = None if model is None else model.init()
+        self._pairs = pairs
+
+    @cached_property
+    def _names(self) -> frozenset[str]:
+        return frozenset(e.f for e in self.entries)
+
+    @cached_property
+    def is_text(self) -> bool:
+        """Whether the key is a string to which clients append."""
+        return isinstance(self.model, Texts) and "append" in self._names
+
+    @cached_property
+    def is_register(self) -> bool:
+        """Whether every state is the initial one or a value that one operation wrote."""
+        return isinstance(self.model, Registers) or (
+            not isinstance(self.initial, tuple | frozenset)
+            and all(f in READS or f in OVERWRITES or f.startswith("cas") for f in self._names)
+        )
+
+    @cached_property
+    def _has_elements(self) -> bool:
+        """Whether a list that a read returns consists of elements that clients insert."""
+        return not INSERTS.isdisjoint(self._names) or self.initial in ((), frozenset())
+
+    def accesses(self, e: Entry) -> Iterator[Access]:
+        """Yield the accesses of an entry that has its pair."""
+        if isinstance(self.model, Hash | SortedSet):
+            return  # their operations have the names of others, but values of another shape
+        value = _as_lists(shown_value(e))
+        for each in accesses(e.f, value):
+            if self.is_text:  # it is treated as a collection of the strings that it contains
+                yield each._replace(value=as_text(each.value), collection=True)
+            elif each.read and each.part is None and isinstance(value, list):
+                yield each._replace(collection=each.collection and self._has_elements)
+            else:
+                yield each
+
+    def writes(self, e: Entry) -> Iterator[tuple[Any, Any]]:
+        """Yield the part and the frozen value of each write or insertion of an entry."""
+        return ((a.part, freeze(a.value)) for a in self.accesses(e) if not a.read and not a.removed)
+
+    def with_pair(self, e: Entry) -> Entry:
+        return replace(e, pair=self._pairs[e.call], model=self.model)
+
+    def mentioning(self, value: Any, reader: Entry, after: int = -1) -> Iterator[Entry]:
+        """Yield with their pairs the operations that may have to do with a value. `reader`: an
+        operation that reads the key. `after`: a position before their invocation."""
+        # The model of a bank does not get the list of transfers that a read returns.
+        every = isinstance(shown_value(reader), dict) or self.is_text
+        frozen = freeze(value)
+        for e in self.entries:
+            if e.call > after and (every or _mentions(e.value, frozen)):
+                yield self.with_pair(e)
+
+    def writers(self, part: Any, value: Any, reader: Entry) -> list[Entry]:
+        """Return an operation for each time that a value was, or may have been, written."""
+        wanted = part, freeze(value)
+        return [e for e in self.mentioning(value, reader) for w in self.writes(e) if w == wanted]
+
+
+def start(e: Entry) -> int:
+    """Return the recorded position of an invocation."""
+    assert e.pair is not None
+    return e.pair.invoke.index
+
+
+def end(e: Entry) -> int:
+    """Return the recorded position of a completion, which a counterexample may have dropped."""
+    assert e.pair is not None
+    return e.pair.done.index if e.pair.done is not None and e.pair.type == "ok" else OPEN
+
+
+def as_text(value: Any) -> str:
+    return "" if value is None else str(value)
+
+
+def _as_lists(value: Any) -> Any:
+    """Return a value as a history has it, if a claim has frozen it."""
+    return [_as_lists(each) for each in value] if isinstance(value, tuple) else value
+
+
+def _mentions(value: Any, wanted: Any) -> bool:
+    return bool(value == wanted) or (
+        isinstance(value, tuple) and any(_mentions(each, wanted) for each in value)
+    )
