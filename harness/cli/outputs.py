@@ -257,6 +257,7 @@ def _document(record: RunRecord, results: Results, outcome: Outcome, folder: Run
             for name, claim in results.claims.items()
         },
         "tested": msgspec.to_builtins(results.tested),
+        "violations": msgspec.to_builtins(results.violations),
         "known": outcome.notes,
         "warnings": results.warnings,
         "report": str(folder.report),
