@@ -50,7 +50,9 @@ _CHILD_SIGNAL: Final = re.compile(
 # Programs can survive these, so they count only before an exit.
 _PANIC: Final = re.compile(
     r"^panic: |^fatal error: |^thread '.*'.* panicked at |\bPANIC\b|\bjava\.lang\.AssertionError\b"
-    r"|^SUMMARY: \w+Sanitizer: |(?i:\bassert(?:ion)?\b.*\bfail(?:ed|ure)\b)"
+    r"|^SUMMARY: \w+Sanitizer: "
+    # Whole words only: the name of a setting may contain them.
+    r"|(?i:(?<![\w-])assert(?:ion)?(?![\w=-]).*(?<![\w-])fail(?:ed|ure)(?![\w=-]))"
 )
 _REFUSAL: Final = re.compile(
     r"Fatal error: the truncated file is not the last file|Fatal error loading the DB"
@@ -74,7 +76,7 @@ _NOT_THE_DATA: Final = re.compile(
 )
 # A server that aborts because the machine lacks memory, or its port is taken, has no bug.
 _RESOURCES: Final = re.compile(r"(?i)out of memory|std::bad_alloc|address (?:already )?in use")
-_RESOURCE_LINES: Final = 5  # before the line of a crash
+_RESOURCE_LINES: Final = 5  # before the line of a crash, or at the end of the log
 _VARIABLE: Final = re.compile(
     r"(?P<keep>\b[\w-]+\.(?:c|cc|cpp|h|hpp|go|rs|py|java|zig):\d+|(?<=[Ll]ine)[: ]+\d+)"
     r"|0x[0-9a-fA-F]+|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|\d+"
@@ -241,4 +243,7 @@ def _refusal(lines: Sequence[str], damage: Sequence[str]) -> _Report | None:
 
 def _lacks_resources(lines: Sequence[str], at: int, cause: str) -> bool:
     deliberate = not cause.startswith(("SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"))
-    return deliberate and any(map(_RESOURCES.search, lines[max(0, at - _RESOURCE_LINES) : at + 1]))
+    around = list(lines[max(0, at - _RESOURCE_LINES) : at + 1])
+    if not any(map(_ASSERTION.match, lines[at : at + 1])):  # the process may have gone on
+        around += lines[max(at, len(lines) - _RESOURCE_LINES) :]
+    return deliberate and any(map(_RESOURCES.search, around))

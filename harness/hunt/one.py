@@ -97,8 +97,6 @@ def told(judged: Judged) -> Outcome:
         for each in (violations(results, judged.recorded) if results.valid is False else ())
         if not hunting.breaks(each.claim, faults, record.spec.options)
     ]
-    # A crash often causes the other violations, and must not disappear in one of their groups.
-    found.sort(key=lambda each: each.claim != "crashes")
     worst = results.claims[found[0].claim].headline if found else None
     signatures = (Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found)
     return Outcome(

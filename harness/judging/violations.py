@@ -1,7 +1,8 @@
 """All violations of a checked run as records in one order, whichever checker found them.
 
-Lost data ranks above a wrong reply, that above a wrong order, and that above something late. Within
-a rank, the violation with the fewest operations comes first, because it is the easiest to follow.
+A crash ranks first, because it often causes the others. Lost data follows, then a wrong reply, a
+wrong order, and something late. Within a rank, the violation with the fewest operations comes
+first, because it is the easiest to follow.
 """
 
 from __future__ import annotations

@@ -67,7 +67,9 @@ def _settings(record: RunRecord, results: Results) -> Iterator[Advice]:
     anything."""
     if record.volatile is not None and results.by_settings:
         yield Advice(text=f"{record.volatile}.", command=_with_options(record, record.volatile))
-    if results.violations and all(each.claim == "crashes" for each in results.violations):
+    if results.violations and all(
+        type_of(each.kind, each.id).rank == "crash" for each in results.violations
+    ):
         return  # the settings for durability are no remedy for a crash
     for text in sorted(record.remedies, key=lambda each: bool(_options(record, each))):
         yield Advice(text=text, command=_with_options(record, text))

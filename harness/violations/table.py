@@ -8,8 +8,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
-Rank = Literal["lost", "wrong", "order", "time"]
-RANKS: Final[Sequence[Rank]] = get_args(Rank)  # the most severe first
+Rank = Literal["crash", "lost", "wrong", "order", "time"]
+RANKS: Final[Sequence[Rank]] = get_args(
+    Rank
+)  # the most severe first; a crash often causes the others
 
 
 class ViolationType(str):

@@ -85,12 +85,22 @@ from dataclasses import replace
 from targets.replicated.redis_model.target import RedisModel
 
 class Fragile(RedisModel):
+    started = False
+
+    async def start(self):
+        await super().start()
+        self.started = True  # on a slow network that takes seconds
+
     def spec(self, node):
         made = super().spec(node)
 
         async def falls_over(host):
-            async with asyncio.timeout(3 if node == "n3" else None):
-                await made.main(host)
+            async with asyncio.timeout(None) as timeout, asyncio.TaskGroup() as tasks:
+                tasks.create_task(made.main(host))
+                while node == "n3" and not self.started:
+                    await asyncio.sleep(0.1)
+                if node == "n3":
+                    timeout.reschedule(asyncio.get_running_loop().time() + 2)
 
         return replace(made, main=falls_over)
 """

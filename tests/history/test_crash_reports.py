@@ -65,6 +65,8 @@ CASES = [
     *((READY, code, []) for code in (-9, -15, 137, 143, 0, 1, 255, None)),
     ("{p} Background saving terminated by signal 9", None, []),
     (PORT, 1, []),
+    ("config: assert-on-failure=no\nunknown option", 1, []),
+    (f"warning: an assertion failed in a plugin, which is ignored\n{PORT}", 1, []),
     ("panic: listen tcp :{n}: bind: address already in use", 2, []),
     (f"{{p}} {TRUNCATED}", -9, []),
     (f"{{p}} Wrong RDB checksum\n{READY}", 1, []),

@@ -110,7 +110,8 @@ def crashes_of(recorded: Recorded) -> list[Crashed]:
 
 def reported_as_crashes(recorded: Recorded) -> set[int]:
     """Return the indices of the exits and alarms that belong to violations of this check. Other
-    checks skip them, so that a run passes if a baseline lists `crashes`."""
+    checks skip them, so that a run whose server recovers passes if a baseline lists
+    `crashes`."""
     proven = [each for each in crashes_of(recorded) if explanation(each, recorded) is None]
     crashed = {each.process for each in proven}
     exits = {(each.process, each.until) for each in proven if each.fatal}
@@ -126,7 +127,10 @@ def reported_as_crashes(recorded: Recorded) -> set[int]:
 
 
 def explanation(crash: Crashed, recorded: Recorded) -> str | None:
-    """Return why an injected fault may have caused a crash; None if no fault permits it."""
+    """Return why a crash is no violation, as when an injected fault may have caused it; None if it
+    is one."""
+    if crash.kind == "data" and _has_served(crash, recorded):
+        return "it had served clients since its start, so it had loaded its data"
     for began, ended in recorded.events.faults():
         skipped = began.what.skipped is not None  # a failed injection may have done its harm
         if skipped or (crash.until is not None and began.time > crash.until):
@@ -137,6 +141,16 @@ def explanation(crash: Crashed, recorded: Recorded) -> str | None:
         if why := _permits(began, ended, crash, recorded):
             return why
     return None
+
+
+def _has_served(crash: Crashed, recorded: Recorded) -> bool:
+    """Return whether the start that ended in a crash had answered an operation. The log of a server
+    whose messages are not known does not show when it was ready."""
+    return crash.after is not None and any(
+        p.type == "ok" and p.done is not None and p.done.node == crash.process
+        for p in recorded.pairs
+        if crash.after < p.invoke.time < (crash.until or recorded.ended_at) and crash.fatal
+    )
 
 
 def _permits(

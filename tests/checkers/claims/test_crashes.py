@@ -18,7 +18,7 @@ from harness.checkers.claims.crashes import Crashes
 from harness.cli.commands import run_command
 from harness.environments.protocol import ProcessSpec
 from harness.errors import EnvironmentFailed
-from harness.history import History
+from harness.history import History, Op
 from harness.history.events import (
     Alarm,
     Crashed,
@@ -255,3 +255,15 @@ def test_a_real_server_that_a_wrapper_restarts_after_a_crash(
     why = json.loads((tmp_path / "r" / "latest" / "results.json").read_text())["why"]
     assert "n1 crashed with SIGSEGV" in why
     assert "crashed by signal: 11" in why
+
+
+@pytest.mark.parametrize(("served_at_s", "valid"), [(1, False), (3, "unknown")])
+def test_a_start_that_served_clients_has_not_refused_its_data(served_at_s: int, valid) -> None:
+    run = run_with((30, crash("data", 30, restarted=True)))
+    at = served_at_s * S
+    read = [
+        Op(0, at, "invoke", 0, "read", [0, None]),
+        Op(1, at, "ok", 0, "read", [0, 1], node="n1"),
+    ]
+    history = History([*read, *(replace(op, index=op.index + 2) for op in run.history)])
+    assert Crashes().check(Recorded(history, run.record)).valid == valid
