@@ -177,7 +177,9 @@ class Proxy:
         caller that is not known may be that process."""
         self.starting += 1 if begins else -1
 
-    async def do_guard(self, pid: int, process: str, guard: bool, marker: int | None) -> None:
+    async def do_guard(
+        self, pid: int, process: str, guard: bool, marker: int | None = None
+    ) -> None:
         """Kill a process group when the harness ends, and with a marker its whole process tree;
         with `guard` false, no longer do so."""
         self.guarded.pop(pid, None)

@@ -50,7 +50,7 @@ CASES = {
     "set": ("set", [(0, "ok", "add", 1), (0, "ok", "add", 2), (1, "ok", "read", None, [1])], 1,
             "process 1 read [1] at event 4, without 2, although process 0 added 2"),
     "set-twice": ("set", [(0, "ok", "add", 1), (1, "ok", "read", None, [1, 1])], 1,
-                  "read [1, 1] at event 2, which no state allows"),
+                  "read [1, 1] at event 2, which has 1 twice"),
     "failed": ("register", [(1, "fail", "write", 638), (2, "ok", "read", None, 638)], 1,
                "although the write of 638, by process 1 at event 0, had failed"),
     # As Knossos names them.
