@@ -50,7 +50,7 @@ def test_a_kind_that_was_stored_without_an_id_gets_one(kind: str, id: str) -> No
 def test_advice_takes_its_options_from_data() -> None:
     sentence = Suggestion("Unlike --option a=1, {options} helps.", {"save": "60 1"})
     stored = replace(
-        record(options={"save": "0"}), remedies=[str(sentence)],
+        record(), command="harness run --option save=0", remedies=[str(sentence)],
         suggested_options={str(sentence): options_of(sentence)},
     )  # fmt: skip
     claims = {"set": Verdict(valid=False, why="")}

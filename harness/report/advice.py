@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from itertools import pairwise
 
 import msgspec
 
@@ -85,8 +86,16 @@ def _with_options(record: RunRecord, sentence: str) -> str:
     options = _options(record, sentence)
     if not options:
         return ""
-    spec = record.spec
-    return msgspec.structs.replace(spec, options={**spec.options, **options}).command()
+    words = shlex.split(record.command)
+    replaced = {
+        at + each
+        for at, (flag, value) in enumerate(pairwise(words))
+        if flag == "--option" and value.partition("=")[0] in options
+        for each in (0, 1)
+    }
+    kept = [word for at, word in enumerate(words) if at not in replaced]
+    added = [word for name, value in options.items() for word in ("--option", f"{name}={value}")]
+    return shlex.join([*kept, *added])
 
 
 def _smaller(record: RunRecord) -> Iterator[Advice]:

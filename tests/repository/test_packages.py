@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".so"}
+SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".so"}
 SOURCES = SUFFIXES - {".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
 TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "pyproject.toml"}
 

@@ -282,6 +282,7 @@ async def a_resumed_primary_executes_no_queued_request(w: Stage) -> None:
         w.ask(c, *(("GET", "A") if i % 2 else ("SET", "A", 7_000))) for i, c in enumerate(clients)
     ]
     await asyncio.sleep(0.1)
+    await w.primary(primary)  # a takeover may use up the time for writes on a busy machine
     assert await w.write_for(2.5, "c2", but=primary) > 50
     await w.env.resume(primary)
     for task in asked:
