@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.checkers.accesses import is_transaction
 from harness.checkers.linearizability.actions import (
     LOCKS,
     PAST,
@@ -192,15 +193,6 @@ def _steps(steps: Sequence[Any], keys: Collection[str], *, known: bool) -> list[
     ] or ["only reads"]
     more = len(told) - STEPS_MAX
     return told if more <= 1 else [*told[:STEPS_MAX], f"and {more} more steps"]
-
-
-def is_transaction(value: Any) -> bool:
-    return (
-        isinstance(value, list)
-        and bool(value)
-        and all(isinstance(step, list) and len(step) == 3 for step in value)
-        and all(isinstance(step[0], str) for step in value)
-    )
 
 
 def _brief(value: Any) -> str:

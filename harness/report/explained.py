@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 from markupsafe import Markup
 
+from harness.checkers.accesses import is_transaction
 from harness.checkers.claims.findings import OUTCOMES, Row
 from harness.checkers.witness import Edge, Order, Witness, witnesses
 from harness.history.moments import are_real
@@ -21,7 +22,7 @@ from harness.judging.loss_window import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report import cycle, picture
-from harness.report.bars import Operation, is_transaction, operation
+from harness.report.bars import Operation, operation
 from harness.report.marks import Happened, Mark
 from harness.report.values import Values
 

@@ -157,3 +157,25 @@ def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> N
         (folder / name).write_bytes(bytes(size))
     assert Processes(tmp_path, [], lambda: 0).damage("az1", -1 / PLACES) == "s1-segment-0-7"
     assert (folder / "s1-segment-0-7").read_bytes() == bytes(299) + b"\x80"
+
+
+def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:
+    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
+                nodes=1, seed=1)  # fmt: skip
+    plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]
+    campaign.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
+    return campaign.judge(Run(folder))
+
+
+def test_a_throttle_outlasts_a_delay_of_the_same_links(tmp_path: Path) -> None:
+    throttle = (0.5, "throttle", {"victim": "n1", "kb_per_s": 1}, 6.0)
+    slow = (1.0, "slow", {"victim": "n1", "delay_ms": 1}, 1.2)
+    alone, both = planned(tmp_path / "a", throttle), planned(tmp_path / "b", throttle, slow)
+    assert len(both.recorded.pairs) < 1.3 * len(alone.recorded.pairs) < 2000
+
+
+def test_a_clock_that_drifts_is_not_frozen(tmp_path: Path) -> None:
+    drift = (0.5, "clock-drift", {"victim": "n1", "ppm": 1000}, 3.0)
+    freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]
+    faults = planned(tmp_path / "run", drift, *freezes).recorded.events.faults()
+    assert [began.happened for began, _ in faults] == [True, False, True]
