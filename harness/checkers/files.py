@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +17,7 @@ from harness.checkers import consistency, named
 from harness.checkers.budget import Meter, Spent, limited
 from harness.checkers.consistency import Consistency, operations
 from harness.checkers.isolation import LEVELS
-from harness.checkers.isolation.checker import Levels
+from harness.checkers.isolation.checker import STRICT, Levels
 from harness.checkers.isolation.observed import ROWS, STEPS, Repeated, told
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.checker import check_columns
@@ -30,6 +29,7 @@ from harness.formats import columns_file, format_of
 from harness.formats.scanned import Events, Scanned, scan
 from harness.formats.text import head
 from harness.history.columns import Columns, freeze
+from harness.history.compressed import content
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.models import Model
@@ -72,7 +72,8 @@ class Checked:
 
 # A value [group, steps], in JSON or EDN. It must be known before the file is read.
 _GROUPED: Final = re.compile(
-    r"""(?:"value":|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":](?:r|w|append)["\s]"""
+    r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
+    r"""(?:r|w|append|delete|select)["\s]"""
 )
 
 
@@ -138,12 +139,17 @@ class Subject:
     @cached_property
     def has_rows(self) -> bool:
         """Whether transactions delete keys or select them."""
-        with self.file.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as text:
-            if all(text.find(word.encode()) < 0 for word in ROWS):
-                return False  # most have none, and need not be read for that
+        if not self.of_transactions:
+            return False
+        if self.scanned is not None and self.file.is_file():
+            # Searching the text is much faster than decoding every operation. A JSON escape could
+            # spell either word.
+            text = content(self.file)
+            if not any(word.encode() in text for word in (*ROWS, "\\u")):
+                return False
         grouped = bool(self.how.independent)
         values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
-        return self.of_transactions and any(step[0] in ROWS for its in values for step in its or ())
+        return any(step[0] in ROWS for steps in values for step in steps or ())
 
     @property
     def of_steps(self) -> bool:
@@ -305,6 +311,8 @@ def _by_stronger(subject: Subject, model: str, meter: Meter, why: str) -> Verdic
         found = _searched(subject, Table(subject.initial), meter)
     else:
         found = _linearizable(subject, stronger, meter)
+    if found.valid is False and model == STRICT:  # which is linearizability
+        return found
     if found.valid is not True:
         return Verdict(valid=UNKNOWN, why=f"not decided: {why}", evidence=found.evidence)
     return replace(found, why=f"{found.why}, so they satisfy {model}")

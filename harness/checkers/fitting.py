@@ -129,7 +129,7 @@ class _Fitting:
             judge = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
         except Repeated as e:
             why = str(e)
-            whole = self._attempt(1, "transactions") if timed else _undecided(why)
+            whole = self._attempt(1, STRICT) if timed else _undecided(why)
             explained = whole.valid is True
             weaker = self._weaker(known, levels.implied, lambda _: _undecided(why),
                                   explained=explained)  # fmt: skip
