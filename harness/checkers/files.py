@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers import consistency, named
+from harness.checkers import consistency, convergence, named
 from harness.checkers.budget import Meter, Spent, limited
 from harness.checkers.consistency import Consistency, operations
 from harness.checkers.isolation import LEVELS
@@ -115,6 +115,11 @@ class Subject:
     def pairs(self) -> Sequence[Pair]:
         """The operations of clients, in the order of their invocations."""
         return self.recorded.pairs if self.scanned is None else self.scanned
+
+    @property
+    def final_reads(self) -> frozenset[int]:
+        """The invocation indices of the operations that the file marks as final."""
+        return frozenset()
 
     @property
     def bytes(self) -> int | None:
@@ -244,7 +249,7 @@ def _verdict(subject: Subject) -> Verdict:
 
 def is_weak(model: str) -> bool:
     """Return whether a name is that of an isolation level or a model of consistency."""
-    return model in LEVELS or model in consistency.MODELS
+    return model in LEVELS or model in consistency.MODELS or model in convergence.MODELS
 
 
 def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
@@ -257,6 +262,10 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
             f"start and end, and Jepsen's by invocations: --model must be one of "
             f"{', '.join(dict.fromkeys(timeless))}"
         )
+    if model in convergence.MODELS:
+        pairs = subject.recorded.primary_pairs if subject.ours else subject.pairs
+        return convergence.check(pairs, model, final_reads=subject.final_reads,
+                                 keyed=subject.keyed, initial=subject.initial)  # fmt: skip
     if not is_weak(model):
         return _linearizable(subject, model, meter)
     try:
@@ -319,7 +328,7 @@ def _by_stronger(subject: Subject, model: str, meter: Meter, why: str) -> Verdic
 
 
 def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
-    made = named.model(model, subject.initial, [*LEVELS, *consistency.MODELS])
+    made = named.model(model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS])
     return _searched(subject, made, meter)
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from harness.checkers import convergence
 from harness.checkers.budget import Spent, limited
 from harness.checkers.consistency import MODELS
 from harness.checkers.consistency.checker import Sessions, implied
@@ -71,7 +72,7 @@ class _Fitting:
         else:
             models = self._sequential() or self._real_time()
             holds = [name for name, its in models.items() if its.valid is True]
-            found = models | self._consistency(explained=bool(holds))
+            found = self._with_convergent(models) | self._consistency(explained=bool(holds))
             holds = holds or _strongest(found, implied)
         if not found:
             used = ", ".join(dict.fromkeys(p.invoke.f for p in pairs))
@@ -88,7 +89,25 @@ class _Fitting:
                 found[name] = self._attempt(len(fitting) - i + 1, name)
             except (UsageError, *UNFIT):  # of an operation that was not tried
                 continue
-        return dict(sorted(found.items(), key=lambda item: BEST_FIRST.index(item[1].valid)))
+        return _best_first(found)
+
+    def _with_convergent(self, sequential: Verdicts) -> Verdicts:
+        """Return the verdicts on sequential models, then on the eventually consistent models that
+        fit. Each of those is implied by one sequential model."""
+        strong, weak = dict(sequential), Verdicts()
+        for name, model in convergence.MODELS.items():
+            if model.alias or not any(f in self._subject.names for f in model.adds):
+                continue
+            try:
+                weak[name] = self._attempt(1, name)
+            except (UsageError, *UNFIT):
+                continue
+            stronger = strong.get(model.linearizable)
+            if stronger is not None and stronger.valid is True:
+                weak[name] = Verdict(valid=True, why=f"implied by {model.linearizable}")
+            elif stronger is not None and stronger.valid == UNKNOWN and weak[name].valid is False:
+                strong[model.linearizable] = weak[name]
+        return _best_first(strong) | weak
 
     def _real_time(self) -> Verdicts:
         """Judge operations that no sequential model takes by the level that has real time: weaker
@@ -188,6 +207,10 @@ def _named(subject: Subject) -> list[str]:
         and used.intersection(getattr(kind, "beyond", used))
         and (subject.how.initial is None or takes_initial(name))
     ]
+
+
+def _best_first(found: Verdicts) -> Verdicts:
+    return dict(sorted(found.items(), key=lambda item: BEST_FIRST.index(item[1].valid)))
 
 
 def _undecided(why: str) -> Verdict:

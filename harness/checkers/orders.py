@@ -10,7 +10,7 @@ from collections.abc import Hashable, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
-from harness.checkers import consistency, named
+from harness.checkers import consistency, convergence, named
 from harness.checkers.consistency import operations
 from harness.checkers.files import UNFIT, Checked, Subject, columns_of_file, is_weak
 from harness.checkers.isolation import LEVELS
@@ -69,6 +69,8 @@ def orders(checked: Checked) -> list[Witness]:
         return []
     model = subject.how.model
     model = next(iter(verdict.evidence.get("holds", ())), model) if model == "all" else model
+    if model in convergence.MODELS:  # they hold without an order
+        return []
     try:
         return _of_transactions(subject, model) if is_weak(model) else _of_keys(subject, model)
     except (UsageError, *UNFIT):  # what is judged by another model

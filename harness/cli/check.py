@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
+from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.files import Reading, check_file, explanation_lines
 from harness.checkers.fitting import ALL, check_all, model_lines
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 @click.option(
     "--model",
     default=None,
-    shell_complete=registered("harness.models", ALL, *LEVELS, *MODELS),
+    shell_complete=registered("harness.models", ALL, *LEVELS, *MODELS, *convergence.MODELS),
     help="Check linearizability against this model, transactions against this isolation level, or "
     "operations against this model of consistency, see `harness list`; or `all` that fit the "
     "history.  [default: all claims of the run that the file belongs to]",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
 from harness.cli.parameters import Command
@@ -59,6 +60,9 @@ def listing() -> Iterator[str | Styled]:
     yield Styled("models of consistency (check --model)", bold=True)
     for name in MODELS:
         yield f"  {name}"
+    yield Styled("eventually consistent sets and counters (check --model)", bold=True)
+    for name, model in convergence.MODELS.items():
+        yield f"  {name:18} {model.about}"
     yield Styled("faults (--nemesis), each with its targets and environments", bold=True)
     for fault in catalogue.every():
         where = in_words(available(fault, found))

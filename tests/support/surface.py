@@ -237,7 +237,7 @@ def stored() -> Iterator[str]:
 def today() -> Lines:
     """Return the surface of the sources, in sections."""
     from harness import verdicts
-    from harness.checkers import consistency
+    from harness.checkers import consistency, convergence
     from harness.checkers.isolation import LEVELS
     from harness.cli import cli
     from harness.serve.app import application
@@ -253,7 +253,9 @@ def today() -> Lines:
         "commands": _once(commands(cli)),
         "entry points": _once(registered()),
         "options of targets": _once(options()),
-        "levels of harness check --model": _once([*LEVELS, *consistency.MODELS]),
+        "levels of harness check --model": _once(
+            [*LEVELS, *consistency.MODELS, *convergence.MODELS]
+        ),
         "files of a run": _once(stored()),
         "routes of harness serve": _once(r.path or "/" for r in application(ROOT, ()).routes),  # type: ignore[attr-defined]
         "exit codes": _once(f"{code} {what}" for what, code in codes.items()),

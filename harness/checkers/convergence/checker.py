@@ -1,0 +1,184 @@
+"""Verdicts on eventually consistent sets and counters."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterable, Mapping
+from math import inf
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.convergence.counterexamples import counterexample
+from harness.checkers.convergence.counters import check_counter
+from harness.checkers.convergence.objects import Call, Object, Result, Violation, unfit
+from harness.checkers.convergence.sets import check_set
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.errors import UsageError
+from harness.history.columns import freeze
+from harness.history.operations import Pair
+from harness.history.sentences import counted, listed
+from harness.violations import TYPES
+
+
+class ConvergentModel(NamedTuple):
+    """A model of an eventually consistent object.
+
+    Attributes:
+        linearizable: The sequential model that implies it.
+        adds: The names of the operations that add. The only other operation is `read`.
+        alias: Whether it is a second name of another model.
+    """
+
+    linearizable: str
+    adds: tuple[str, ...]
+    about: str
+    alias: bool = False
+
+
+_SET: Final = ConvergentModel(
+    "set", ("add", "broadcast"), "A grow-only set whose reads may be stale"
+)
+_COUNTER: Final = ConvergentModel("counter", ("add",), "A counter whose reads may be stale")
+# The aliases are the names of the checkers and workloads that users come from.
+MODELS: Final[Mapping[str, ConvergentModel]] = {
+    "g-set": _SET,
+    "set-full": _SET._replace(about="The same as g-set", alias=True),
+    "broadcast": _SET._replace(about="The same as g-set", alias=True),
+    "pn-counter": _COUNTER,
+    "g-counter": _COUNTER._replace(about="The same as pn-counter", alias=True),
+}
+MAX_LISTED_ELEMENTS: Final = 100  # for each type of violation, in the evidence
+UNMARKED: Final = "no read is marked as final, so the last read was taken as final"
+# Violations that don't depend on which reads are final.
+_IN_ANY_READ: Final = frozenset(
+    {"element-duplicated", "element-never-added", "failed-add-visible", "counter-out-of-range"}
+)
+
+
+def check(
+    pairs: Iterable[Pair],
+    model: str,
+    *,
+    final_reads: Collection[int] = frozenset(),
+    keyed: bool = False,
+    initial: Any = None,
+) -> Verdict:
+    """Return the verdict on a history for one of MODELS.
+
+    Args:
+        pairs: The operations, in the order of invocation.
+        final_reads: The invocation indices of the final reads. If there are none, the last read of
+            each key is final.
+        keyed: Whether values are [key, value].
+        initial: The initial value of each counter.
+
+    Raises:
+        ValueError: The model does not have one of the operations.
+        UsageError: The model can't start with `initial`.
+    """
+    is_set = MODELS[model].linearizable == "set"
+    if initial is not None and is_set:
+        raise UsageError(f"--initial: model {model} has no initial value that could be given")
+    if initial is not None and type(initial) is not int:
+        raise UsageError(f"--initial: the initial value of model {model} must be an integer")
+    operations = list(pairs)
+    objects = _objects(operations, MODELS[model].adds, final_reads, keyed=keyed)
+    results = {o.key: check_set(o) if is_set else check_counter(o, initial or 0) for o in objects}
+    counts: Counter[str] = Counter()
+    for result in results.values():
+        counts.update(result.counts)
+    evidence: dict[str, Any] = {
+        "model": model,
+        "operations": len(operations),
+        "keys": len(objects),
+        "final_reads": sum(len(o.final) for o in objects),
+        "final_reads_marked": bool(final_reads),
+        **counts,
+    }
+    if any(result.violations for result in results.values()):
+        return _invalid(results, evidence)
+    notes = [] if final_reads or not evidence["final_reads"] else [UNMARKED]
+    marked = (p for p in operations if p.invoke.f == "read" and p.invoke.index in final_reads)
+    if incomplete := sum(p.type != "ok" for p in marked):
+        notes.append(f"{counted(incomplete, 'read')} marked as final did not complete")
+    if undecided := _undecided(results, counts["confirmed"]):
+        return Verdict(valid=UNKNOWN, why="; ".join([undecided, *notes]), evidence=evidence)
+    what = counted(counts["confirmed"], "element" if is_set else "acknowledged add")
+    why = f"{model} holds: {counted(evidence['final_reads'], 'final read')} confirmed {what}"
+    if counts["stale_reads"]:
+        why += f", after {counted(counts['stale_reads'], 'stale read')}"
+    return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
+
+
+def _objects(
+    pairs: Iterable[Pair], adds: tuple[str, ...], final_reads: Collection[int], *, keyed: bool
+) -> list[Object]:
+    """Return the operations by key. Raises ValueError."""
+    objects: dict[Hashable, Object] = {}
+    for pair in pairs:
+        is_read = pair.invoke.f == "read"
+        if not is_read and pair.invoke.f not in adds:
+            if pair.type == "fail":
+                continue
+            raise unfit(pair, f"the model has only {listed([*adds, 'read'])}")
+        if is_read and pair.type != "ok":
+            continue
+        key, value = _key_and_value(pair, pair.value if is_read else pair.invoke.value, keyed)
+        if value is None and not is_read:  # some clients log the argument only on completion
+            completed = pair.completed_value
+            value = None if completed is None else _key_and_value(pair, completed, keyed)[1]
+            if value is None and pair.type != "fail":
+                raise unfit(pair, "an add must have a value")
+        if key not in objects:
+            objects[key] = Object(key, marked=bool(final_reads))
+        end = pair.done.index if pair.done is not None and pair.type == "ok" else inf
+        calls = objects[key].reads if is_read else objects[key].adds
+        calls.append(Call(pair, value, pair.invoke.index, end))
+    for o in objects.values():
+        o.final = [r for r in o.reads if r.start in final_reads] if o.marked else o.reads[-1:]
+    return list(objects.values())
+
+
+def _key_and_value(pair: Pair, value: Any, keyed: bool) -> tuple[Hashable, Any]:
+    if not keyed:
+        return None, value
+    if not isinstance(value, list) or len(value) != 2:
+        raise unfit(pair, "with --independent, values must be [key, value]")
+    return freeze(value[0]), value[1]
+
+
+def _undecided(results: Mapping[Hashable, Result], confirmed: int) -> str:
+    """Return why a history without violations is not known to be valid; empty if it is valid."""
+    keys = [key for key, result in results.items() if result.undecided]
+    if not keys:
+        return "" if confirmed else "no final read confirms an add"
+    prefix = "" if keys[0] is None else f"key {keys[0]}: "
+    others = f" ({len(keys)} of {len(results)} keys are undecided)" if keys[1:] else ""
+    return prefix + results[keys[0]].undecided + others
+
+
+def _invalid(results: Mapping[Hashable, Result], evidence: dict[str, Any]) -> Verdict:
+    """Return the verdict with a counterexample for each type of violation, data loss first."""
+    by_id: dict[str, list[tuple[Hashable, Violation]]] = {}
+    for key, result in results.items():
+        for violation in result.violations:
+            by_id.setdefault(violation.id, []).append((key, violation))
+    ids = sorted(by_id, key=lambda id: TYPES[id].rank != "lost")
+    witnesses = [counterexample(by_id[id][0][1], by_id[id][0][0]) for id in ids]
+    summary = "; ".join(TYPES[id].counted(len(by_id[id])) for id in ids)
+    why = f"{summary}: {witnesses[0].sentence}"
+    if not evidence["final_reads_marked"] and not _IN_ANY_READ.issuperset(ids):
+        why += f"; {UNMARKED}"
+    elements = {
+        id: [
+            v.elements[0] if key is None else [key, v.elements[0]]
+            for key, v in by_id[id][:MAX_LISTED_ELEMENTS]
+        ]
+        for id in ids
+        if by_id[id][0][1].elements
+    }
+    evidence |= {
+        "violations_by_id": {id: len(by_id[id]) for id in ids},
+        **({"elements": elements} if elements else {}),
+        "witnesses": [witness.as_json() for witness in witnesses],
+    }
+    return Verdict(valid=False, why=why, evidence=evidence)

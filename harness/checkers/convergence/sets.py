@@ -1,0 +1,133 @@
+"""Checks an eventually consistent grow-only set, in time linear in the size of its reads."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from itertools import pairwise
+from operator import attrgetter
+
+from harness.checkers.convergence.objects import Call, Object, Result, Violation, unfit
+from harness.history.columns import freeze
+from harness.history.sentences import counted
+
+
+def members(read: Call) -> tuple[Hashable, ...]:
+    """Return the elements that a read returned. Raises ValueError unless it returned a list."""
+    if read.value is None:
+        return ()
+    elements = freeze(read.value)
+    if not isinstance(read.value, list) or not isinstance(elements, tuple):
+        raise unfit(read.pair, "a read of a set must return a list")
+    return elements
+
+
+def check_set(set_: Object) -> Result:
+    """Check one set. Raises ValueError for a read that did not return a list."""
+    return _SetCheck(set_).run()
+
+
+class _SetCheck:
+    def __init__(self, set_: Object) -> None:
+        self._set = set_
+        self._result = Result()
+        self._attempts: dict[Hashable, list[Call]] = {}
+        # The first operation to prove that an element was added: an acknowledged add or a read.
+        self._proofs: dict[Hashable, Call] = {}
+        for add in set_.adds:
+            self._attempts.setdefault(freeze(add.value), []).append(add)
+            if add.ok:
+                self._prove(freeze(add.value), add)
+        self._final = {read.start: set(members(read)) for read in set_.final}
+        self._last_final_with = {e: read for read in set_.final for e in members(read)}
+
+    def run(self) -> Result:
+        result = self._result
+        impossible = list(self._impossible_elements())
+        result.violations = [*self._missing_elements(), *impossible]
+        result.violations = result.violations or list(self._incomparable_final_reads())
+        in_all = set.intersection(*self._final.values()) if self._final else set()
+        result.counts["confirmed"] = len(in_all & self._proofs.keys())
+        result.undecided = self._undecided([e for e in self._proofs if e not in in_all])
+        return result
+
+    def _prove(self, element: Hashable, proof: Call) -> None:
+        if element not in self._proofs or proof.end < self._proofs[element].end:
+            self._proofs[element] = proof
+
+    def _impossible_elements(self) -> Iterator[Violation]:
+        """Yield the elements that no read may return, each once, and record the others as read."""
+        seen: set[Hashable] = set()
+        duplicated: set[Hashable] = set()
+        # An element that the earliest read may return is possible in all later reads.
+        for read in sorted(self._set.reads, key=attrgetter("end")):
+            elements = members(read)
+            distinct = set(elements)
+            if len(distinct) < len(elements):
+                for element, times in Counter(elements).items():
+                    if times > 1 and element not in duplicated:
+                        duplicated.add(element)
+                        fields = {"times": times}
+                        yield Violation("element-duplicated", read, None, [element], (), fields)
+            for element in sorted(distinct - seen, key=repr):
+                seen.add(element)
+                adds = [a for a in self._attempts.get(element, ()) if a.start < read.end]
+                if not adds:
+                    yield Violation("element-never-added", read, None, [element])
+                elif all(add.failed for add in adds):
+                    yield Violation("failed-add-visible", read, adds[-1], [element])
+                else:
+                    self._prove(element, read)
+
+    def _missing_elements(self) -> Iterator[Violation]:
+        """Yield the elements that a final read lacks, each once, and count the stale reads."""
+        pending = sorted(self._proofs, key=lambda e: self._proofs[e].end, reverse=True)
+        required: set[Hashable] = set()
+        for read in self._set.reads:
+            while pending and self._proofs[pending[-1]].end < read.start:
+                required.add(pending.pop())
+            if read.start not in self._final:
+                self._result.counts["stale_reads"] += not required <= set(members(read))
+                continue
+            missing = required - self._final[read.start]
+            required -= missing
+            for element in sorted(missing, key=lambda e: (self._proofs[e].end, repr(e))):
+                yield self._missing(element, read)
+
+    def _missing(self, element: Hashable, read: Call) -> Violation:
+        proof, other = self._proofs[element], self._last_final_with.get(element)
+        if other is not None:  # the element exists, but not on every replica
+            return Violation("final-read-lacks-element", read, proof, [element], [other],
+                             {"other": other})  # fmt: skip
+        acknowledged = (a for a in self._attempts[element] if a.end < read.start)
+        if add := next(acknowledged, None):
+            return Violation("element-lost", read, add, [element])
+        return Violation("observed-element-lost", read, proof, [element])
+
+    def _incomparable_final_reads(self) -> Iterator[Violation]:
+        """Yield two final reads of which each lacks an element of the other. An add that takes
+        effect late can explain only that one final read is a subset of another."""
+        by_size = sorted(self._set.final, key=lambda read: len(self._final[read.start]))
+        for first, wrong in pairwise(by_size):
+            smaller, larger = self._final[first.start], self._final[wrong.start]
+            if not smaller <= larger:
+                elements = [min(smaller - larger, key=repr), min(larger - smaller, key=repr)]
+                yield Violation("final-sets-differ", wrong, first, elements)
+                return
+
+    def _undecided(self, unconfirmed: list[Hashable]) -> str:
+        """Return why convergence is not shown. `unconfirmed`: elements that were added, and that
+        some final read lacks."""
+        if not self._final:
+            return "there is no final read" if unconfirmed else ""
+        if any(element in self._last_final_with for element in unconfirmed):
+            return "final reads differ, but an add may have taken effect between them"
+        if unconfirmed:
+            return (
+                f"{counted(len(unconfirmed), 'element')} may be stale or lost: no final read began "
+                "after the add was acknowledged or observed"
+            )
+        last = self._final[self._set.final[-1].start]
+        if any(set(members(read)) != last for read in self._set.concurrent_with_last()):
+            return "the last reads are concurrent and differ"
+        return ""

@@ -1,0 +1,165 @@
+"""Random histories of sets and counters, compared with brute force and with linearizability."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import chain, combinations, pairwise
+from random import Random
+
+import pytest
+
+from harness.checkers import convergence, linearizability
+from harness.checkers.convergence.subset_sums import SubsetSums
+from harness.history import History, Op
+from harness.history.operations import Pair
+from harness.models import counter
+from harness.models.set import Set
+
+
+def subsets(items: list) -> list[tuple]:
+    return list(chain.from_iterable(combinations(items, n) for n in range(len(items) + 1)))
+
+
+def generate(rng: Random, *, is_set: bool) -> tuple[History, set[int]]:
+    """Return a history of three clients whose reads are sometimes wrong, and its marked reads."""
+    history, marks, applied, late = History(), set(), [], []
+    todo = [rng.choice(["add", "add", "read"]) for _ in range(rng.randint(1, 6))]
+    todo += ["final"] * rng.randint(0, 3) + ["add"] * (rng.random() < 0.1)
+    marked, processes, pending = rng.random() < 0.7, [0, 1, 2], {}
+    while todo or pending:
+        slot, at = rng.randrange(3), len(history)
+        if late and rng.random() < 0.2:
+            applied.append(late.pop())
+        if slot not in pending:
+            if not todo or (todo[0] == "final" and pending and rng.random() < 0.8):
+                continue
+            f = todo.pop(0)
+            marks |= {at} if f == "final" and marked else set()
+            f, value = ("add", rng.randint(-2, 4)) if f == "add" else ("read", None)
+            pending[slot] = Op(at, at, "invoke", processes[slot], f, value)
+            history.append(pending[slot])
+            continue
+        op, outcome = pending.pop(slot), rng.choice(["ok"] * 5 + ["info", "info", "fail"])
+        value = op.value
+        if op.f == "add" and outcome != "fail":
+            (applied if outcome == "ok" else late).append(value)
+        elif op.f == "read" and outcome == "ok":
+            seen = [v for v in applied if rng.random() < 0.9]
+            seen += [v for v in late if rng.random() < 0.4]
+            extra = [rng.randint(-2, 4)] * (rng.random() < 0.05)
+            value = [*set(seen), *extra] if is_set else sum(seen + extra)
+        history.append(Op(at, at, outcome, op.process, op.f, value))
+        processes[slot] += 3 * (outcome == "info")
+    return history, marks
+
+
+def before(a: Pair, b: Pair) -> bool:
+    return a.type == "ok" and a.done.index < b.invoke.index
+
+
+def state(adds: tuple[Pair, ...], is_set: bool) -> object:
+    return sorted({a.value for a in adds}) if is_set else sum(a.value for a in adds)
+
+
+def result(read: Pair) -> object:
+    return sorted(read.value) if isinstance(read.value, list) else read.value
+
+
+def explanations(read: Pair, adds: list[Pair], is_set: bool, *, final: bool) -> list[tuple]:
+    """Return the subsets of the adds that a read may have observed."""
+    possible = [a for a in adds if not before(read, a)]
+    return [
+        chosen
+        for chosen in subsets(possible)
+        if state(chosen, is_set) == result(read)
+        and not (final and any(before(a, read) and a not in chosen for a in adds))
+    ]
+
+
+def has_proof(adds: list[Pair], reads: list[Pair], finals: list[Pair], is_set: bool) -> bool:
+    """Return whether some read is impossible, or the final reads contradict each other."""
+    if any(not explanations(r, adds, is_set, final=r in finals) for r in reads):
+        return True
+    if is_set:
+        return any(
+            not set(r.value) <= set(f.value) and (before(r, f) or (r in finals and _more(f, r)))
+            for r in reads
+            for f in finals
+        )
+    options = {f.invoke.index: explanations(f, adds, is_set, final=True) for f in finals}
+    return any(
+        not any(
+            all(x in two for x in one) or (not before(a, b) and all(x in one for x in two))
+            for one in options[a.invoke.index]
+            for two in options[b.invoke.index]
+        )
+        for a, b in pairwise(finals)
+    )
+
+
+def _more(a: Pair, b: Pair) -> bool:
+    return not set(a.value) <= set(b.value)
+
+
+@pytest.mark.parametrize("model", ["g-set", "pn-counter"])
+def test_verdicts_agree_with_brute_force(model: str) -> None:
+    is_set, outcomes = model == "g-set", Counter()
+    for seed in range(2500):
+        history, marks = generate(Random(seed), is_set=is_set)
+        pairs = history.pairs()
+        adds = [p for p in pairs if p.invoke.f == "add" and p.type != "fail"]
+        reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
+        finals = [r for r in reads if r.invoke.index in marks] if marks else reads[-1:]
+        quiescent = all(
+            before(a, f) if a.type == "ok" else a.invoke.index < f.invoke.index
+            for a in adds
+            for f in finals
+        )
+        if not (is_set or marks or quiescent):
+            finals = []
+        verdict = convergence.check(pairs, model, final_reads=marks)
+        proof = has_proof(adds, reads, finals, is_set)
+        agree = bool(finals) and all(result(f) == result(finals[0]) for f in finals)
+        outcomes[verdict.valid] += 1
+        if verdict.valid is False:
+            assert proof, seed
+        elif is_set:
+            assert not proof, seed
+        elif quiescent:  # other reads of a counter are only checked against a range
+            assert all(explanations(f, adds, is_set, final=True) for f in finals), seed
+        if verdict.valid is True:
+            acknowledged = [a for a in adds if a.type == "ok"]
+            found = explanations(finals[0], adds, is_set, final=True)
+            assert agree, seed
+            if is_set:
+                assert {a.value for a in acknowledged} <= set(finals[0].value), seed
+            else:
+                assert any(all(a in chosen for a in acknowledged) for chosen in found), seed
+        elif marks and quiescent and agree and not proof and any(a.type == "ok" for a in adds):
+            # What remains undecided is an element that only a read after the final reads saw.
+            assert is_set, seed
+            assert any(_more(r, finals[0]) for r in reads), seed
+        if verdict.valid is False and seed < 1000:
+            stronger = Set() if is_set else counter.Counter()
+            assert linearizability.check(history, stronger).valid is False, seed
+    assert min(outcomes[each] for each in (True, False, "unknown")) > 200
+
+
+@pytest.mark.parametrize("largest", [6, 10**15])
+def test_subset_sums_agree_with_brute_force(largest: int) -> None:
+    for seed in range(150):
+        rng = Random(seed)
+        pool = [rng.randint(-largest, largest) for _ in range(4)]
+        amounts = rng.choices(pool, k=rng.randint(0, 8))
+        expected, sums = {sum(chosen) for chosen in subsets(amounts)}, SubsetSums(amounts)
+        for total in {each + offset for each in expected for offset in (-1, 0, 1)}:
+            assert sums.has(total) is (total in expected), seed
+
+
+def test_many_or_large_amounts_do_not_explode() -> None:
+    many = SubsetSums([5, -7] * 50_000)
+    assert (many.has(1), many.has(many.most - 1)) == (True, False)
+    rng = Random(0)
+    large = [rng.randrange(10**17, 10**18) for _ in range(200)]
+    assert SubsetSums(large[:34]).has(1) is False
+    assert SubsetSums(large).has(sum(large[50:150])) is None
