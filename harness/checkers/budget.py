@@ -34,6 +34,10 @@ class Meter:
         self._looked = 0.0
         self._used = 0
 
+    def seconds_left(self) -> float | None:
+        """Return the time that remains, None if there is no limit."""
+        return None if self._seconds is None else self._began + self._seconds - time.monotonic()
+
     def over(self, grace: float = 1.0) -> str | None:
         """Return `time` or `memory` if more than `grace` times that is used, else None."""
         now = time.monotonic()

@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -13,12 +14,21 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers import consistency, convergence, named
+from harness.checkers import consistency, convergence, initial_values, named
 from harness.checkers.budget import Meter, Spent, limited
 from harness.checkers.consistency import Consistency, operations
+from harness.checkers.consistency.checker import RepeatedSessions
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import STRICT, Levels
-from harness.checkers.isolation.observed import ROWS, STEPS, Repeated, told
+from harness.checkers.isolation.observed import (
+    ROWS,
+    STEPS,
+    Repeated,
+    Transaction,
+    told,
+    transaction,
+)
+from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.checker import check_columns
 from harness.checkers.linearizability.outcome import Budget, budget_of
@@ -28,16 +38,18 @@ from harness.errors import HistoryError, UsageError
 from harness.formats import columns_file, format_of
 from harness.formats.scanned import Events, Scanned, scan
 from harness.formats.text import head
-from harness.history.columns import Columns, freeze
+from harness.history.columns import Columns, freeze, split
 from harness.history.compressed import content
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.models import Model
+from harness.models.initial import PerKey
 
 UNBOUNDED: Final = 1 << 60  # configurations
 # What models raise for operations that they don't know.
 UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 KEPT_FROM: Final = 100_000  # operations from which columns are cached; others need no cache
+HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,7 +58,8 @@ class Reading:
     model of consistency. `independent`: whether values are [key, value]; None: detected from the
     values. `observe_differed`: a cas that failed without an error observed another value.
     `initial`: the first value of each object, None for that of the model. `seconds`, `memory_mb`:
-    the budget; None: the default."""
+    the budget; None: the default. `initial_per_key`: the first values of some keys, which override
+    `initial`."""
 
     model: str
     independent: bool | None = None
@@ -54,6 +67,7 @@ class Reading:
     nil_is_a_value: bool = False
     observe_differed: bool = False
     initial: Any = None
+    initial_per_key: Mapping[Any, Any] | None = None
     seconds: float | None = None
     memory_mb: int | None = None
 
@@ -126,9 +140,17 @@ class Subject:
         """The memory that the check may take."""
         return None if self.how.memory_mb is None else self.how.memory_mb << 20
 
-    @property
+    @cached_property
     def initial(self) -> Any:
-        return freeze(self.how.initial)
+        """The first value of every object, or a `PerKey`."""
+        default, listed = freeze(self.how.initial), self.how.initial_per_key
+        return PerKey(listed, default) if listed else default
+
+    def transactions(self, limit: int | None = None) -> list[Transaction]:
+        """Return the first operations as transactions. Raises ValueError for malformed steps."""
+        if self.of_steps:
+            return operations.transactions(self.pairs[:limit], keyed=self.keyed)
+        return [transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]]
 
     @cached_property
     def of_transactions(self) -> bool:
@@ -221,7 +243,9 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     how, file = subject.how, subject.file
     recorded, count = subject.recorded, None
     try:
+        unused = _unused_keys(subject)
         verdict = judge(subject)
+        subject.warnings = [*subject.warnings, *unused]
         count = subject.operations(verdict)
     except (Spent, MemoryError) as e:
         spent = f"budget of {e} spent" if isinstance(e, Spent) else "too little memory"
@@ -241,10 +265,37 @@ def _verdict(subject: Subject) -> Verdict:
     model = subject.how.model
     with limited(subject.how.seconds, subject.bytes) as meter:
         verdict = check_model(subject, model, meter)
-    unseen = subject.how.initial is None and has_unwritten_value(verdict.evidence)
-    if unseen and not subject.has_rows and (is_weak(model) or named.takes_initial(model)):
-        verdict.why += "; if objects begin with it, give it as --initial"
+    verdict.why += initial_hint(subject, model, verdict)
     return verdict
+
+
+def _unused_keys(subject: Subject) -> list[str]:
+    """Return warnings about keys that have an initial value but no operation. Raises `UsageError`
+    if the history has no keys."""
+    if not isinstance(subject.initial, PerKey):
+        return []
+    if subject.of_transactions:
+        keys = [key for t in subject.transactions() for _, key, _ in t.steps]
+    elif subject.keyed:
+        keys = [freeze(split(p.invoke, p.value)[0]) for p in subject.pairs if p.value is not None]
+    else:
+        raise UsageError(
+            f"{subject.file}: --initial-per-key: the history has no keys; pass --initial, or "
+            "--independent if its values are [key, value]"
+        )
+    return initial_values.unused_keys_warnings(subject.initial, keys)
+
+
+def initial_hint(subject: Subject, model: str, verdict: Verdict) -> str:
+    """Return a clause about initial values if a value was read that nobody wrote, else nothing."""
+    if not has_unwritten_value(verdict.evidence) or subject.has_rows or model in convergence.MODELS:
+        return ""
+    if not is_weak(model) and not named.takes_initial(model):
+        return ""
+    first: Sequence[Transaction] = ()
+    with suppress(*UNFIT):  # the operations of most sequential models are not transactions
+        first = subject.transactions(HINT_OPERATIONS)
+    return initial_values.hint(subject.initial, verdict.evidence, first)
 
 
 def is_weak(model: str) -> bool:
@@ -271,38 +322,49 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
     try:
         return _weak(subject, model)
     except Repeated as e:
-        if not subject.form.timed:
-            raise
-        return _by_stronger(subject, model, meter, str(e))
+        return _with_repeats(subject, model, meter, str(e))
 
 
-def _weak(subject: Subject, model: str) -> Verdict:
+def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
     """Return the verdict on an isolation level or a model of consistency. `causal` and others are
-    names of both: of levels for transactions, of models for single operations."""
+    names of both: of levels for transactions, of models for single operations. `repeated`: names a
+    value that is written more than once, if there is one."""
     timed, initial = subject.form.timed, subject.initial
     if subject.of_transactions:
         level = consistency.checker.LEVELS.get(model, model)
         if level in LEVELS:
-            found = levels_of(subject).verdict(level)
+            found = levels_of(subject, repeated).verdict(level)
             if model in consistency.MODELS:
                 found.why += f"; judged as the isolation level {level}, as these are transactions"
             return found
     if model in consistency.MODELS:
-        recorded = subject.recorded
-        return Consistency(model, keyed=subject.keyed, initial=initial).check(recorded)
+        recorded, keyed = subject.recorded, subject.keyed
+        claim = Consistency(model, keyed=keyed, initial=initial)
+        if not repeated:
+            return claim.check(recorded)
+        return claim.verdict(
+            RepeatedSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
+        )
     if not subject.of_steps:
-        return levels_of(subject).verdict(model)  # which says what is wrong
-    transactions = operations.transactions(subject.pairs, keyed=subject.keyed)
-    found = Levels(transactions, initial, timed=timed).verdict(model)
+        return levels_of(subject, repeated).verdict(model)  # which says what is wrong
+    if repeated:
+        unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
+        found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
+    else:
+        found = Levels(subject.transactions(), initial, timed=timed).verdict(model)
     found.why += "; each operation was taken as a transaction"
     return found
 
 
-def levels_of(subject: Subject) -> Levels:
-    """Return the judge of the transactions of a history. Raises ValueError as `Levels` does."""
+def levels_of(subject: Subject, repeated: str = "") -> Levels:
+    """Return the judge of the transactions of a history. `repeated`: see `_weak`. Raises ValueError
+    as `Levels` does."""
     grouped, timed = bool(subject.how.independent), subject.form.timed
+    if repeated:
+        unique = made_unique(subject.transactions(), subject.initial)
+        return RepeatedLevels(unique, subject.initial, timed=timed, why=repeated)
     core = None
-    if subject.scanned is not None:
+    if subject.scanned is not None and not isinstance(subject.initial, PerKey):
         core = subject.scanned.transactions(
             grouped=grouped, timed=timed, initial=subject.how.initial
         )
@@ -310,32 +372,45 @@ def levels_of(subject: Subject) -> Levels:
     return Levels(pairs, subject.initial, grouped=grouped, timed=timed, core=core)
 
 
-def _by_stronger(subject: Subject, model: str, meter: Meter, why: str) -> Verdict:
-    """Return the verdict on a history in which values repeat: what is linearizable satisfies all
-    weaker models. `why`: what repeats."""
+def _with_repeats(subject: Subject, model: str, meter: Meter, why: str) -> Verdict:
+    """Return the verdict on a history in which values repeat. `why`: what repeats."""
+    stronger = _by_stronger(subject, meter) if subject.form.timed else None
+    if stronger is not None and stronger.valid is True:
+        return replace(stronger, why=f"{stronger.why}, so they satisfy {model}")
+    found = _weak(subject, model, why)
+    if found.valid == UNKNOWN and model == STRICT and stronger and stronger.valid is False:
+        return stronger  # this level is linearizability
+    return found
+
+
+def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
+    """Return whether a history is linearizable, which implies all weaker models and needs no unique
+    values. None: no sequential model fits, or half of the remaining time was not enough."""
     stronger = "transactions"
     if not subject.of_transactions:
         stronger = "list" if "append" in subject.names else "cas-register"
-    if subject.has_rows:
-        found = _searched(subject, Table(subject.initial), meter)
-    else:
-        found = _linearizable(subject, stronger, meter)
-    if found.valid is False and model == STRICT:  # which is linearizability
-        return found
-    if found.valid is not True:
-        return Verdict(valid=UNKNOWN, why=f"not decided: {why}", evidence=found.evidence)
-    return replace(found, why=f"{found.why}, so they satisfy {model}")
+    left = meter.seconds_left()
+    try:
+        with limited(None if left is None else left / 2, subject.bytes) as half:
+            if subject.has_rows:
+                return _searched(subject, Table(subject.initial), half)
+            return _linearizable(subject, stronger, half)
+    except (Spent, *UNFIT):
+        return None
 
 
 def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
     made = named.model(model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS])
-    return _searched(subject, made, meter)
+    return _searched(subject, made, meter, model)
 
 
-def _searched(subject: Subject, model: Model, meter: Meter) -> Verdict:
+def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
+    """`name`: of the model, to create one for each key that has an initial value of its own."""
     columns, pairs = columns_of_file(subject)
     budget = _budget(subject.how, len(columns), meter)
-    return check_columns(columns, model, pairs, budget)
+    keys = columns.keys if isinstance(subject.initial, PerKey) else ()
+    models = [named.model(name, subject.initial, key=key) for key in keys]
+    return check_columns(columns, model, pairs, budget, models=models)
 
 
 def columns_of_file(subject: Subject) -> tuple[Columns, Callable[[], Mapping[int, Pair]]]:
@@ -372,7 +447,10 @@ def misfit(subject: Subject, model: str, most: int | None = None) -> str:
     `most`: how many to try, None for all."""
     if is_weak(model):
         return ""  # their errors name the operation
-    made = named.model(model, subject.initial)
+    try:
+        made = named.model(model, subject.initial)
+    except UNFIT as e:
+        return f"--initial {told(freeze(subject.how.initial))} is not a state of the model: {e}"
     keyed = subject.keyed
     for pair in subject.pairs[:most]:
         if pair.type == "fail" or (keyed and pair.value is None):

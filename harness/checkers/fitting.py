@@ -14,14 +14,23 @@ from typing import Any, Final
 from harness.checkers import convergence
 from harness.checkers.budget import Spent, limited
 from harness.checkers.consistency import MODELS
-from harness.checkers.consistency.checker import Sessions, implied
-from harness.checkers.files import UNFIT, Checked, Reading, Subject, check_model, judged, misfit
+from harness.checkers.consistency.checker import RepeatedSessions, Sessions, implied
+from harness.checkers.files import (
+    UNFIT,
+    Checked,
+    Reading,
+    Subject,
+    check_model,
+    initial_hint,
+    judged,
+    levels_of,
+    misfit,
+)
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.observed import Repeated
 from harness.checkers.named import takes_initial
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.checkers.witness import has_unwritten_value
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
 from harness.registry import load, names
@@ -77,8 +86,9 @@ class _Fitting:
         if not found:
             used = ", ".join(dict.fromkeys(p.invoke.f for p in pairs))
             raise UsageError(f"{subject.file}: no model has these operations: {used}")
-        given = subject.how.initial is not None
-        return _summary(found, holds, len(pairs), given=given)
+        verdict = _summary(found, holds, len(pairs))
+        verdict.why += initial_hint(subject, *next(iter(found.items())))
+        return verdict
 
     def _sequential(self) -> Verdicts:
         """Judge the sequential models that fit: those that hold come first, then those that may."""
@@ -122,13 +132,15 @@ class _Fitting:
     def _consistency(self, *, explained: bool) -> Verdicts:
         """Judge the models of consistency. `explained`: the history is linearizable."""
         subject = self._subject
+        pairs, keyed, initial = subject.recorded.pairs, subject.keyed, subject.initial
         try:
-            sessions = Sessions(
-                subject.recorded.pairs, keyed=subject.keyed, initial=subject.initial
-            )
-        except Repeated as e:
-            why = str(e)
-            return self._weaker(MODELS, implied, lambda _: _undecided(why), explained=explained)
+            try:
+                sessions = Sessions(pairs, keyed=keyed, initial=initial)
+            except Repeated as e:
+                why = str(e)
+                if explained:
+                    return self._weaker(MODELS, implied, lambda _: _undecided(why), explained=True)
+                sessions = RepeatedSessions(pairs, keyed=keyed, initial=initial, why=why)
         except ValueError:  # other operations than those of registers and lists
             return {}
 
@@ -143,19 +155,20 @@ class _Fitting:
         """Judge the levels of isolation."""
         subject, timed = self._subject, self._subject.form.timed
         known = [name for name, its in reversed([*LEVELS.items()]) if timed or not its.timed]
-        grouped = bool(subject.how.independent)
+        grouped, strict = bool(subject.how.independent), None
         try:
             judge = Levels(subject.recorded.pairs, subject.initial, grouped=grouped, timed=timed)
         except Repeated as e:
             why = str(e)
-            whole = self._attempt(1, STRICT) if timed else _undecided(why)
-            explained = whole.valid is True
-            weaker = self._weaker(known, levels.implied, lambda _: _undecided(why),
-                                  explained=explained)  # fmt: skip
-            return weaker if explained else weaker | {known[0]: whole}
+            strict = self._attempt(2, STRICT) if timed else None
+            if strict is not None and strict.valid is True:
+                return self._weaker(known, levels.implied, lambda _: strict, explained=True)
+            judge = levels_of(subject, why)
 
         def of_level(level: str) -> Verdict:
             its = judge.judge(level)
+            if its.valid == UNKNOWN and level == STRICT and strict is not None:
+                return strict
             why = f"{its.called}: {its.why}" if its.name else its.why
             shown: dict[str, Any] = {"contradicted_by": list(its.operations)}
             shown |= its.diagnosis.as_json() if its.valid is False else {}
@@ -205,7 +218,7 @@ def _named(subject: Subject) -> list[str]:
         for kind, name in kinds.items()
         if kind is not Transactions  # which takes any operation without a value
         and used.intersection(getattr(kind, "beyond", used))
-        and (subject.how.initial is None or takes_initial(name))
+        and (subject.initial is None or takes_initial(name))
     ]
 
 
@@ -223,8 +236,8 @@ def _strongest(found: Verdicts, implied: Callable[[str], Sequence[str]]) -> list
     return [n for n in held if not any(n in implied(other) for other in held if other != n)]
 
 
-def _summary(found: Verdicts, holds: Sequence[str], operations: int, *, given: bool) -> Verdict:
-    """Return the verdict on all: that on the strongest. `given`: the initial value was."""
+def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
+    """Return the verdict on all: that on the strongest."""
     first = next(iter(found.values()))
     evidence = {
         "operations": operations,
@@ -238,8 +251,6 @@ def _summary(found: Verdicts, holds: Sequence[str], operations: int, *, given: b
     why = f"{'1 model fits' if len(found) == 1 else f'{len(found)} models fit'}; {told}"
     if open_:
         why += f"; not decided: {', '.join(open_)}"
-    if has_unwritten_value(first.evidence) and not given:
-        why += "; if objects begin with what was never written, give it as --initial"
     if first.valid is not True:
         evidence |= {k: v for k, v in first.evidence.items() if k in WITNESSES}
     return Verdict(valid=first.valid, why=why, evidence=evidence)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Any
 
 from harness.errors import UsageError
 from harness.inputs.code import place, said
 from harness.models.base import Model
+from harness.models.initial import PerKey, initial_of
+from harness.models.transactions import Transactions
 from harness.registry import load
 
 
@@ -17,14 +19,21 @@ def takes_initial(name: str) -> bool:
     return "initial" in inspect.signature(load("harness.models", name)).parameters
 
 
-def model(name: str, initial: Any, others: Iterable[str] = ()) -> Model:
+def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = None) -> Model:
     """Return a model by its name, with its first value, None for its own. `others`: names that an
-    error lists, too. Raises `UsageError`."""
+    error lists, too. `key`: the independent key that the model is for, if `initial` is a `PerKey`.
+    Raises `UsageError`."""
     kind = load("harness.models", name, others)
     given = {}
+    if initial is not None and not takes_initial(name):
+        option = "--initial-per-key" if isinstance(initial, PerKey) else "--initial"
+        raise UsageError(f"{option}: model {name} has no initial value that could be given")
+    if isinstance(initial, PerKey):
+        if not issubclass(kind, Transactions):
+            initial = initial.default if key is None else initial_of(initial, key)
+        elif key is not None:
+            initial = initial.of_group(key)
     if initial is not None:
-        if not takes_initial(name):
-            raise UsageError(f"--initial: model {name} has no initial value that could be given")
         given["initial"] = initial
     made: Model = (_guarded(kind, name) if ":" in name else kind)(**given)
     return made

@@ -82,11 +82,11 @@ def _of_keys(subject: Subject, name: str) -> list[Witness]:
     columns, _ = columns_of_file(subject)
     if len(columns) > OPERATIONS_MAX * KEYS_MAX:
         return []
-    model = named.model(name, subject.initial)
     keys = ColumnKeys(columns)
     found = []
     for key, entries in zip(columns.keys or [None], keys.entries, strict=True):
         its = [_taken(e) for e in entries]
+        model = named.model(name, subject.initial, key=key)
         witness = None if len(keys) > KEYS_MAX else _found(its, model, REALTIME, key)
         found += [] if witness is None else [witness]
     return found

@@ -13,6 +13,7 @@ from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.files import Reading, check_file, explanation_lines
 from harness.checkers.fitting import ALL, check_all, model_lines
+from harness.checkers.initial_values import read_per_key
 from harness.checkers.isolation import LEVELS
 from harness.checkers.orders import orders
 from harness.cli.check_output import Row, failed, print_csv, print_json, print_one, print_table
@@ -64,6 +65,14 @@ if TYPE_CHECKING:
     metavar="VALUE",
     default=None,
     help="First value of every object, as JSON, else as text.  [default: that of the model]",
+)
+@click.option(
+    "--initial-per-key",
+    metavar="JSON|FILE",
+    default=None,
+    callback=lambda _context, _option, text: None if text is None else read_per_key(text),
+    help='First values of some keys, as a JSON object such as {"x": 10, "y": 20}, or a file that '
+    "contains one. Other keys begin with --initial.",
 )
 @click.option(
     "--nil-is-a-value",

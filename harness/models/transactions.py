@@ -8,6 +8,7 @@ from types import NoneType
 from typing import Any
 
 from harness.models.base import ANY, INCONSISTENT, KEEP
+from harness.models.initial import PerKey, initial_of, key_name
 
 READS = ("r", "read")
 STEPS = (*READS, "w", "write", "append")
@@ -34,8 +35,8 @@ class Transactions:
     cost = 20  # of a step, which is made here, relative to one of the core
 
     def __init__(self, initial: Hashable = None, registers: Collection[Hashable] = ()) -> None:
-        """`registers`: all keys, if they are known. Transactions on all of them are checked
-        faster."""
+        """`initial`: may be a `PerKey`. `registers`: all keys, if they are known. Transactions on
+        all of them are checked faster."""
         self.initial = initial
         self._registers = frozenset(registers)
 
@@ -46,7 +47,7 @@ class Transactions:
         contents = dict(state)
         for what, key, each in value or ():
             if what == "append":
-                now = contents.get(key)
+                now = contents.get(key, self._listed(key))
                 if not isinstance(now, tuple | NoneType):
                     raise ValueError(f"an append to {key!r}, whose value {now!r} is not a list")
                 contents[key] = (*(now or ()), each)
@@ -61,17 +62,24 @@ class Transactions:
     def told(self, state: frozenset[Any]) -> str:
         return rows_told(state)
 
+    def _listed(self, key: Hashable) -> Any:
+        """Return the initial value that was set for this very key. Unlike a value for all keys,
+        it also applies to a list."""
+        return self.initial.values.get(key_name(key)) if isinstance(self.initial, PerKey) else None
+
     def _visible(self, contents: dict[Any, Any], key: Hashable) -> Collection[Any]:
         """Return the values that a read may return. An empty list is not distinguished from an
         absent one."""
-        now = contents.get(key, self.initial)
+        now = contents[key] if key in contents else initial_of(self.initial, key)
         if now in (None, ()):
             return None, ()
-        return (now,) if key in contents else (now, ())
+        return (now,) if key in contents or self._listed(key) is not None else (now, ())
 
     def _state(self, contents: dict[Any, Any]) -> frozenset[Any]:
+        if self.initial is None:
+            return frozenset(item for item in contents.items() if item[1] not in (None, ()))
         return frozenset(
-            (key, each) for key, each in contents.items() if each not in (self.initial, ())
+            (key, each) for key, each in contents.items() if each != initial_of(self.initial, key)
         )
 
     def reads(self, f: str, value: Any) -> bool:

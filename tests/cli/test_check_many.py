@@ -156,7 +156,7 @@ def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
         (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
          0, ["register"], {"sequential": "valid"}),
         (jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 2)),
-         1, [], {"sequential": "unknown"}),
+         1, [], {"sequential": "invalid"}),
         # A stale read of a list, without the lengths that its model has.
         (jsonl((0, "ok", "append", 1), (0, "ok", "append", 2), (1, "ok", "read", None, [1])),
          1, ["sequential"], {"causal": "valid"}),
@@ -200,6 +200,9 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
         ("causal", jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
          0, "3 operations on 1 key are linearizable, so they satisfy causal"),
         ("serializable", jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(1, ["r", "x", 2])),
+         1, "read 2 from x, which was never written"),
+        ("causal", jsonl(txn(0, ["w", "x", 1]), txn(0, ["w", "x", 1]), txn(0, ["w", "x", 2]),
+                         txn(0, ["r", "x", 1])),
          2, "not decided: 1 is written twice to 'x'"),
     ],
 )  # fmt: skip

@@ -59,10 +59,14 @@ class Sessions:
     """Judges the models for one history of reads, writes, appends and compare-and-sets. Processes
     are sessions."""
 
-    def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> None:
+    def __init__(
+        self, pairs: Iterable[Pair] | Observed, *, keyed: bool, initial: Any = None
+    ) -> None:
         """`keyed`: values are [key, value]. `initial`: the first value of every register. Raises
         ValueError for other operations, or where a value is written twice."""
-        self.observed: Observed = operations.observe(pairs, keyed=keyed, initial=initial)
+        if not isinstance(pairs, Observed):
+            pairs = operations.observe(pairs, keyed=keyed, initial=initial)
+        self.observed: Observed = pairs
 
     @property
     def saw_writes(self) -> bool:
@@ -114,6 +118,24 @@ class Sessions:
         return {model: found[model] for model in MODELS}
 
 
+class RepeatedSessions(Sessions):
+    """Checks the models for a history with repeated values; see `isolation.repeats`."""
+
+    def __init__(self, pairs: Iterable[Pair], *, keyed: bool, initial: Any, why: str) -> None:
+        """`why`: names a repeated value, as the reason for an unknown verdict."""
+        certain, guessed = operations.unique_transactions(pairs, keyed=keyed, initial=initial)
+        super().__init__(operations.observe_transactions(guessed or (), initial), keyed=keyed)
+        self._certain = Sessions(operations.observe_transactions(certain, initial), keyed=keyed)
+        self._why = why
+
+    def judge(self, model: str) -> Judged:
+        guessed = super().judge(model)
+        if guessed.valid is True:
+            return guessed
+        found = self._certain.judge(model)
+        return Judged(UNKNOWN, f"not decided: {self._why}") if found.valid is True else found
+
+
 class Consistency:
     """The claim that the operations of a history have a model of consistency, one of MODELS.
     `keyed`, `initial`: see `Sessions`."""
@@ -125,7 +147,10 @@ class Consistency:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         """Return the verdict. Raises ValueError as `Sessions` does."""
-        sessions = Sessions(recorded.pairs, keyed=self.keyed, initial=self.initial)
+        return self.verdict(Sessions(recorded.pairs, keyed=self.keyed, initial=self.initial))
+
+    def verdict(self, sessions: Sessions) -> Verdict:
+        """Return the verdict on operations that have already been analyzed."""
         judged = sessions.judge(self.model)
         count = len(sessions.observed.transactions) - 1
         evidence: dict[str, Any] = {"model": self.model, "operations": count, "keyed": self.keyed}

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.checkers.isolation.observed import Observed, Transaction, relate, when
+from harness.checkers.isolation.repeats import Unique, made_unique
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 
@@ -16,7 +17,11 @@ ONLY = "the object"  # stands for the key of operations without one
 def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Observed:
     """Return what operations observed of each other. `initial`: the first value of every register.
     Raises ValueError as `transactions` does, and where a value is written twice."""
-    found = transactions(pairs, keyed=keyed)
+    return observe_transactions(transactions(pairs, keyed=keyed), initial)
+
+
+def observe_transactions(found: Sequence[Transaction], initial: Any) -> Observed:
+    """Return the same as `observe` for the result of `transactions`."""
     aborted = [t for t in found if t.aborted]
     return relate([t for t in found if not t.aborted], aborted, initial)
 
@@ -24,6 +29,17 @@ def observe(pairs: Iterable[Pair], *, keyed: bool, initial: Any = None) -> Obser
 def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
     """Return operations as transactions. `keyed`: values are [key, value]. Raises ValueError for
     others than `read`, `write`, `append`, and compare-and-set (`cas…`)."""
+    return _with_swaps(_as_recorded(pairs, keyed))
+
+
+def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> Unique:
+    """Return the same as `transactions` for a history with repeated values; see `repeats`."""
+    # A read proves that a compare-and-set took effect only if the value is unique.
+    certain, guessed = made_unique(_as_recorded(pairs, keyed), initial)
+    return Unique(_with_swaps([t for t in certain if t.steps]), _with_swaps(guessed or ()))
+
+
+def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     found: list[Transaction] = []
     for p in pairs:
         key, value = p.value if keyed else (ONLY, p.value)
@@ -34,7 +50,7 @@ def transactions(pairs: Iterable[Pair], *, keyed: bool) -> list[Transaction]:
             Transaction(p.invoke.process, steps, known, p.invoke.index, ended, when(p.invoke),
                         aborted=p.type == "fail")
         )  # fmt: skip
-    return _with_swaps(found)
+    return found
 
 
 def _with_swaps(done: Sequence[Transaction]) -> list[Transaction]:

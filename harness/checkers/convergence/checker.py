@@ -16,6 +16,7 @@ from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.sentences import counted, listed
+from harness.models.initial import PerKey, initial_of
 from harness.violations import TYPES
 
 
@@ -69,20 +70,26 @@ def check(
         final_reads: The invocation indices of the final reads. If there are none, the last read of
             each key is final.
         keyed: Whether values are [key, value].
-        initial: The initial value of each counter.
+        initial: The initial value of each counter, or a `PerKey`.
 
     Raises:
         ValueError: The model does not have one of the operations.
         UsageError: The model can't start with `initial`.
     """
     is_set = MODELS[model].linearizable == "set"
+    option, values = "--initial", [initial]
+    if isinstance(initial, PerKey):
+        option, values = "--initial-per-key", [initial.default, *initial.values.values()]
     if initial is not None and is_set:
-        raise UsageError(f"--initial: model {model} has no initial value that could be given")
-    if initial is not None and type(initial) is not int:
-        raise UsageError(f"--initial: the initial value of model {model} must be an integer")
+        raise UsageError(f"{option}: model {model} has no initial value that could be given")
+    if any(value is not None and type(value) is not int for value in values):
+        raise UsageError(f"{option}: the initial value of model {model} must be an integer")
     operations = list(pairs)
     objects = _objects(operations, MODELS[model].adds, final_reads, keyed=keyed)
-    results = {o.key: check_set(o) if is_set else check_counter(o, initial or 0) for o in objects}
+    results = {
+        o.key: check_set(o) if is_set else check_counter(o, initial_of(initial, o.key) or 0)
+        for o in objects
+    }
     counts: Counter[str] = Counter()
     for result in results.values():
         counts.update(result.counts)

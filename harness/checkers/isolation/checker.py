@@ -18,12 +18,13 @@ from harness.checkers.isolation.fewest import fewest
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
 from harness.checkers.isolation.judge import Judge, Judged, as_evidence, unexplained
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
-from harness.checkers.isolation.observed import Observed, Transaction, relate, transaction
+from harness.checkers.isolation.observed import Observed, Transaction, relate, transaction, with_nil
 from harness.checkers.isolation.rows import Rows
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
+from harness.models.initial import PerKey
 from harness.native import _core
 
 NO_COMMIT: Final = "no transaction was committed"
@@ -106,14 +107,16 @@ class Levels:
         timed: bool = True,
         core: _core.Transactions | None = None,
     ) -> None:
-        """`initial`: the first value of every register. `grouped`: the values of pairs are [group,
-        steps], and each group has keys of its own. `timed`: whether the order of events in the
-        history is that of real time. `core`: the same transactions, if they are in the core
-        already. Raises ValueError for malformed steps or a value written twice."""
+        """`initial`: the first value of every register, or a `PerKey`. `grouped`: the values of
+        pairs are [group, steps], and each group has keys of its own. `timed`: whether the order of
+        events in the history is that of real time. `core`: the same transactions, if they are in
+        the core already. Raises ValueError for malformed steps or a value written twice."""
         self._all = all
         self._initial, self._grouped, self._timed = initial, grouped, timed
-        self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         self._decoded: dict[int, Transaction] = {}
+        if core is None and isinstance(initial, PerKey):
+            core = self._core_of(self._beginning_with_nil())
+        self._core = core or _core.Transactions(all, grouped, timed, initial, freeze)
         if self._core.malformed:
             self._relate({*self._core.malformed})
             self._relate({*range(len(all))})
@@ -339,6 +342,13 @@ class Levels:
             return not core.malformed and _is_broken(core, level)
 
         return self._rows({*wanted}, self._core.sources([*wanted])).unexplained(contradicts)
+
+    def _beginning_with_nil(self) -> list[Transaction]:
+        """Return the transactions with nil in place of each key's initial value, because the core
+        supports only one initial value for all keys."""
+        found = self._rows(range(len(self._all)), ()).transactions
+        lists = {key for t in found for what, key, _ in t.steps if what == "append"}
+        return [replace(t, recorded=()) for t in with_nil(found, self._initial, lists)]
 
     def _core_of(self, transactions: Sequence[Transaction]) -> _core.Transactions:
         return _core.Transactions(transactions, False, self._timed, None, freeze)

@@ -194,7 +194,7 @@ def unexplained(observed: Observed, its: Sequence[Transaction]) -> Judged:
         for what, key, value in t.steps:
             if what == "r":
                 of_list = key in observed.versions and observed.versions[key].is_list
-                reads.append((t, key, observed.recorded(value, of_list=of_list)))
+                reads.append((t, key, observed.recorded(value, key, of_list=of_list)))
     return Judged(
         False,
         sentences.unexplained(reads),

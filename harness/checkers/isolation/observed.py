@@ -8,9 +8,7 @@ register show it only where a transaction read a version before it wrote the nex
 is not guessed here: `Versions.rest` has those whose place is open, and `search` tries their orders
 if a level depends on them.
 
-Histories in which a value is written twice are refused (`Repeated`). To try each write that a read
-may have seen would multiply the orders to search; `files` asks instead whether such a history is
-linearizable, which implies all weaker levels.
+Histories in which a value is written twice are refused (`Repeated`); `repeats` checks them.
 """
 
 from __future__ import annotations
@@ -22,10 +20,12 @@ from itertools import islice, pairwise, zip_longest
 from types import NoneType
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.isolation.copies import original
 from harness.checkers.isolation.selects import in_group, selected, spelled
 from harness.history import Op, Pair
 from harness.history.columns import Marker, freeze
 from harness.history.moments import are_real
+from harness.models.initial import PerKey, initial_of, key_name
 
 INITIAL: Final = 0  # the transaction that wrote the initial state
 STEPS: Final = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w"}
@@ -121,7 +121,7 @@ class Observed:
     """The result of `observe`; transactions are indices. `transactions`: those that took effect,
     after that of the initial state. `reads`: in the order of transactions and their steps.
     `versions`: by key. `overwrote`: (writer, key, next writer), where the second had read the
-    version of the first. `initial`: the first value of every register."""
+    version of the first. `initial`: the first value of every register, or a `PerKey`."""
 
     transactions: list[Transaction]
     reads: list[Read] = field(default_factory=list)
@@ -133,12 +133,13 @@ class Observed:
     def returned(self, read: Read) -> Any:
         """Return what a read returned; of a list, its last element."""
         versions = self.versions.get(read.key)
-        return self.recorded(read.value, of_list=versions is not None and versions.is_list)
+        of_list = versions is not None and versions.is_list
+        return self.recorded(read.value, read.key, of_list=of_list)
 
-    def recorded(self, value: Any, *, of_list: bool) -> Any:
+    def recorded(self, value: Any, key: Hashable, *, of_list: bool) -> Any:
         """Return a value that was read, as it was recorded."""
         if value is None and not of_list:
-            return self.initial
+            return initial_of(self.initial, key)
         return plain_value(value)
 
 
@@ -160,8 +161,7 @@ def relate(
     """Return what transactions observed, as `observe` does. `done`: those that may have taken
     effect."""
     if initial is not None:
-        appended = _lists([*done, *aborted])
-        done = [_with_nil(t, initial, appended) for t in done]
+        done = with_nil(done, initial, _lists([*done, *aborted]))
     lists = _lists([*done, *aborted])
     writer_of = _writers(done)
     dead = {(key, value): t for t in aborted for what, key, value in t.steps if what != "r"}
@@ -238,18 +238,27 @@ def plain(steps: Sequence[Any]) -> tuple[Any, ...]:
     return tuple((STEPS[what], key, value) for what, key, value in steps)
 
 
-def _with_nil(t: Transaction, initial: Any, lists: Collection[Hashable]) -> Transaction:
-    """Return a transaction that read nil where it read the initial value of a register, and `NIL`,
-    which nobody writes, where it read nil."""
-    if any(what == "w" and value == initial for what, _, value in t.steps):
-        raise ValueError(f"{told(initial)} is written, the initial value: see {t.name}")
-    steps = []
-    for what, key, value in t.steps:
-        if what == "r" and key not in lists and value in (initial, None):
-            steps.append((what, key, None if value == initial else NIL))
-        else:
-            steps.append((what, key, value))
-    return replace(t, steps=tuple(steps), recorded=t.recorded or t.steps)
+def with_nil(
+    transactions: Sequence[Transaction], initial: Any, lists: Collection[Hashable]
+) -> list[Transaction]:
+    """Return transactions that read nil where they read the initial value of a register, and
+    `NIL`, which nobody writes, where they read nil. `lists`: the keys that are appended to."""
+    for key in lists if isinstance(initial, PerKey) else ():
+        if initial.values.get(key_name(key)) not in (None, ()):
+            raise ValueError(f"--initial-per-key: {key!r} is a list, which must begin empty")
+    found = []
+    for t in transactions:
+        steps = []
+        for what, key, value in t.steps:
+            first = None if key in lists else initial_of(initial, key)
+            if first is not None and what == "w" and value == first and not t.aborted:
+                raise Repeated(f"{told(first)} is written, the initial value: see {t.name}")
+            if first is not None and what == "r" and value in (first, None):
+                steps.append((what, key, None if value == first else NIL))
+            else:
+                steps.append((what, key, value))
+        found.append(replace(t, steps=tuple(steps), recorded=t.recorded or t.steps))
+    return found
 
 
 def _brief(steps: Sequence[Any]) -> str:
@@ -262,6 +271,7 @@ def _brief(steps: Sequence[Any]) -> str:
 
 def told(value: Any) -> str:
     """Return a value as it is told: a long one is cut, and has its length."""
+    value = original(value)
     if isinstance(value, tuple):
         many = len(value) > WHOLE_MAX
         shown = [*value[:2], f"… {len(value) - 4} more …", *value[-2:]] if many else value
@@ -287,7 +297,7 @@ def is_delete(value: Any) -> bool:
 
 def plain_value(value: Any) -> Any:
     """Return a value as it was recorded: nil for what a delete made."""
-    return None if is_delete(value) else value
+    return None if is_delete(value) else original(value)
 
 
 def _cut(value: Any) -> str:
@@ -391,7 +401,7 @@ class _Readers:
                 self._is_repeatable(key, seen, first)
                 self._read(key, seen)
             elif seen != own[key][-1]:
-                self._wrong("internal", key, (own[key][-1], self._recorded(value)))
+                self._wrong("internal", key, (own[key][-1], self._recorded(key, value)))
         for key in own.keys() & first.keys():
             version = first[key]
             if key in self._lists:
@@ -437,11 +447,11 @@ class _Readers:
             differ = zip_longest(before or (), value or ())
             values = next(each for each in differ if each[0] != each[1])
         else:
-            values = self._recorded(before), self._recorded(value)
+            values = self._recorded(key, before), self._recorded(key, value)
         self._wrong("non-repeatable-read", key, values)
 
-    def _recorded(self, value: Any) -> Any:
-        return self._observed.recorded(value, of_list=False)
+    def _recorded(self, key: Hashable, value: Any) -> Any:
+        return self._observed.recorded(value, key, of_list=key in self._lists)
 
     def _is_written(self, key: Hashable, value: Any) -> bool:
         writer, _ = self._alive.get((key, value), (None, False))
@@ -452,7 +462,7 @@ class _Readers:
         elif (key, value) in self._dead:
             self._wrong("G1a", key, (value,), self._dead[key, value])
         else:
-            self._wrong("thin-air", key, (self._recorded(value),))
+            self._wrong("thin-air", key, (self._recorded(key, value),))
         return False
 
     def _read(self, key: Hashable, value: Any) -> None:
@@ -554,7 +564,7 @@ class _Readers:
             writers = self._next.get((key, version), [])
             if len(writers) > 1:
                 self._number, other = writers[:2]
-                seen = self._observed.recorded(version, of_list=key in self._lists)
+                seen = self._recorded(key, version)
                 wrote = [[*self._wrote(writer, key)][-1] for writer in writers[:2]]
                 its = self._observed.transactions[other]
                 self._wrong("lost-update", key, (seen, *wrote), its)
@@ -563,8 +573,8 @@ class _Readers:
 def _misplaced(own: Sequence[Any], seen: Sequence[Any]) -> Sequence[Any]:
     """Return an element that a transaction had appended to a list, but did not read there; or one
     that it read there, with the next one, which it had not appended next."""
-    there, after = {*seen}, dict(zip_longest(own, own[1:]))
+    there, appended, in_order = {*seen}, {*own}, {*pairwise(own)}
     for element in own:
         if element not in there:
             return (element,)
-    return next((a, b) for a, b in pairwise(seen) if a in after and after[a] != b)
+    return next((a, b) for a, b in pairwise(seen) if a in appended and (a, b) not in in_order)

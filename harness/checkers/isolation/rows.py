@@ -13,9 +13,10 @@ from typing import Any
 
 from harness.checkers.isolation import sentences
 from harness.checkers.isolation.judge import Judged
-from harness.checkers.isolation.observed import Transaction
+from harness.checkers.isolation.observed import Transaction, plain_value
 from harness.checkers.isolation.selects import ALL, Between, Step
 from harness.history.columns import Marker
+from harness.models.initial import initial_of
 
 Contradicts = Callable[[Sequence[Transaction]], bool]  # whether transactions break a level
 
@@ -26,7 +27,7 @@ class Rows:
     def __init__(self, transactions: Sequence[Transaction], initial: Hashable) -> None:
         """`initial`: what keys begin with. Raises ValueError where they can't be missing, and where
         a select found a list."""
-        self._all = transactions
+        self.transactions = transactions
         for t in transactions if initial is not None else ():
             if any(
                 what == "select" or (what == "w" and value is None) for what, _, value in t.steps
@@ -56,7 +57,7 @@ class Rows:
         """Return the transactions with the reads that may have seen one version only. `items`: what
         selects did not find does not count."""
         made = []
-        for t in self._all:
+        for t in self.transactions:
             steps = tuple(self._steps(t, items=items))
             same = steps == t.steps
             made.append(t if same else replace(t, steps=steps, recorded=t.recorded or t.steps))
@@ -64,7 +65,7 @@ class Rows:
 
     def unexplained(self, contradicts: Contradicts) -> Judged | None:
         """Return what no order explains, if some of it is that keys were not found."""
-        its = _fewest(self._all, contradicts)
+        its = _fewest(self.transactions, contradicts)
         missed = [each for t in its for each in _missed(t, its)]
         found = [(t, *each) for t in its for each in _found(t)]
         if not missed:
@@ -77,7 +78,10 @@ class Rows:
             False,
             sentences.missed(missed, found),
             operations=sorted({*shown}),
-            reads=[{"operation": t.began, "key": key, "value": value} for t, key, value in reads],
+            reads=[
+                {"operation": t.began, "key": key, "value": plain_value(value)}
+                for t, key, value in reads
+            ],
         )
 
     def _steps(self, t: Transaction, *, items: bool) -> Iterator[Step]:
@@ -101,7 +105,8 @@ class Rows:
                 yield what, key, value
 
     def _is_nil(self, key: Hashable, seen: Any) -> bool:
-        return seen is None or (seen == () and key not in self._empty and self._initial is None)
+        is_empty = seen == () and key not in self._empty
+        return seen is None or (is_empty and initial_of(self._initial, key) is None)
 
     def _nothing(self, key: Hashable, where: Between, own: dict[Hashable, Any]) -> Iterator[Step]:
         """Yield a read of the initial state, unless some version has no such value."""

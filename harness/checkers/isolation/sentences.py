@@ -19,6 +19,7 @@ from harness.checkers.isolation.observed import (
     Transaction,
     in_words,
     is_delete,
+    told,
     told_key,
 )
 
@@ -251,7 +252,9 @@ def anomaly(its: Anomaly) -> str:
     """Return what an anomaly is."""
     name = naming()
     who, *others = [name(each) for each in its.transactions]
-    shown = [in_words(value) for value in its.values]
+    # Here nil is an element of a list, not the absence of a value.
+    is_element = its.of_list and its.name in ("internal", "thin-air", "duplicate-elements")
+    shown = [told(value) if is_element else in_words(value) for value in its.values]
     return _said(its).format(*shown, who=who, other="".join(others), key=told_key(its.key))
 
 

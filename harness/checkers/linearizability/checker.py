@@ -89,17 +89,32 @@ def decide_columns(
     ]
 
 
+def _decided_separately(
+    columns: Columns, models: Sequence[Model], budget: Budget
+) -> tuple[Keys, int, list[Outcome]]:
+    """Return the same as `_decided` for keys that each have a model of their own."""
+    _try_operations(columns, models[0])
+    keys = ColumnKeys(columns)
+    outcomes = [decide(Problem(Keys([keys.of(k)]), m, budget))[0] for k, m in enumerate(models)]
+    return keys, len(columns), outcomes
+
+
 def _decided(
     columns: Columns, model: Model, budget: Budget, zones: bool = True, orders: bool = False
 ) -> tuple[Keys, int, list[Outcome]]:
     """Return (the keys, the number of operations, one outcome per key), see `decide_columns`."""
-    for f in range(len(columns.names)):  # the model raises here for operations it does not know
-        row = columns.f.index(f)
-        model.step(model.init(), columns.names[f], columns.value(row), columns.ret[row] != OPEN)
+    _try_operations(columns, model)
     model = suited(model, columns.names)
     keys = ColumnKeys(columns)
     outcomes = decide(Problem(keys, model, budget, zones, orders))
     return keys, keys.operations if needs_search(model) else len(columns), outcomes
+
+
+def _try_operations(columns: Columns, model: Model) -> None:
+    """Let the model raise its error for operations that it does not support."""
+    for f in range(len(columns.names)):
+        row = columns.f.index(f)
+        model.step(model.init(), columns.names[f], columns.value(row), columns.ret[row] != OPEN)
 
 
 class Linearizable:
@@ -191,13 +206,17 @@ def check_columns(
     witnesses: int = 3,
     *,
     of_reads: bool = False,
+    models: Sequence[Model] = (),
 ) -> Verdict:
     """Return the verdict on columns; `pairs`, called only to describe witnesses, returns them by
-    the position of their invocation."""
+    the position of their invocation. `models`: one for each key, if their initial values differ."""
     model = suited(model, columns.names)
     budget = budget or budget_of(len(columns))
-    keys, operations, outcomes = _decided(columns, model, budget)
     names = columns.keys or [None]
+    models = [suited(each, columns.names) for each in models]
+    keys, operations, outcomes = (
+        _decided_separately(columns, models, budget) if models else _decided(columns, model, budget)
+    )
     bad = [k for k, o in enumerate(outcomes) if o.valid is False]
     undecided = [k for k, o in enumerate(outcomes) if o.valid is None]
     evidence: dict[str, Any] = {
@@ -211,7 +230,8 @@ def check_columns(
     if bad:
         try:
             shown = {k: outcomes[k] for k in bad[: max(WITNESS_KEYS_MAX, witnesses)]}
-            found = _witnesses(keys, columns.keys, model, shown, pairs, of_reads=of_reads)
+            models = models or [model] * len(names)
+            found = _witnesses(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
         except (Exception, Spent) as e:
             where = f"key {names[bad[0]]}: " if columns.keys else ""
             if isinstance(e, Spent):
@@ -226,10 +246,8 @@ def check_columns(
     if undecided:
         how = sorted({outcomes[k].how for k in undecided})
         reasons = [f"budget of {h} spent" if h in BUDGETS else h for h in how]
-        hard = {
-            str(names[k]): hardness(columns, keys.rows[k], outcomes[k])
-            for k in undecided[:HARD_KEYS_MAX]
-        }
+        first = undecided[:HARD_KEYS_MAX]
+        hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
         evidence["hard"] = hard
         return Verdict(
             valid=UNKNOWN,
@@ -254,7 +272,7 @@ def check_columns(
 def _witnesses(
     keys: Keys,
     names: Sequence[Hashable],
-    model: Model,
+    models: Sequence[Model],
     outcomes: Mapping[int, Outcome],
     pairs: Callable[[], Mapping[int, Pair]],
     *,
@@ -269,14 +287,14 @@ def _witnesses(
     keyed = bool(names)
     of_key = {k: keys.of(k) for k in outcomes}
     cores = {
-        k: shrunk(of_key[k], model, outcome, of_reads=of_reads)
+        k: shrunk(of_key[k], models[k], outcome, of_reads=of_reads)
         for k, outcome in outcomes.items()
         if outcome.how != "dependencies"
     }
     by_call = pairs()
     found = []
     for k in outcomes:
-        key = names[k] if keyed else None
+        key, model = names[k] if keyed else None, models[k]
         core = cores.get(k)
         shown = of_key[k] if core is None else core.entries
         entries = [replace(e, pair=by_call[e.call], model=model) for e in shown]

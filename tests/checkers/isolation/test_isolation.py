@@ -255,7 +255,6 @@ def test_known_verdict(case: dict) -> None:
         ("awdit", "=====\n", "a.txt: no transactions"),
         ("plume", "w(1,2,3)\n", "a.txt:1: expected 'r(KEY,VALUE,SESSION,TRANSACTION)'"),
         ("plume", "", "a.txt: no transactions"),
-        ("awdit", "w x 1\n-----\nw x 1\n", "'1' is written twice to 'x'"),
         ("edn", "{:process 0 :type :invoke :value [[:append 1 nil]]}", "nil is written to 1"),
         ("edn", "{:process 0 :type :invoke :value [[:w 1 2] [:append 1 3]]}", "1 is both written"),
     ],

@@ -302,7 +302,7 @@ def test_repeated_values_are_explained_by_an_order(tmp_path: Path) -> None:
         if any(t.known for t in txns):
             code = run_command(["check", str(path), "--model", "strict-serializable"])
             codes[rows.holds(txns, "strict-serializable"), code] += 1
-    assert {*codes} == {(True, 0), (False, 1), (False, 2)}, codes
+    assert {*codes} == {(True, 0), (False, 1)}, codes
     assert min(codes.values()) > 5
 
 

@@ -1,0 +1,81 @@
+"""Reads the initial values that the user passed, and compares them with a history."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from harness.checkers.isolation.observed import Transaction
+from harness.checkers.witness import witnesses
+from harness.errors import HistoryError, UsageError
+from harness.history.columns import freeze
+from harness.history.compressed import content
+from harness.models.initial import PerKey, initial_of, key_name
+
+LISTED_MAX: Final = 5  # keys that a warning names
+ONE_VALUE: Final = "; if objects begin with the unwritten value, give it as --initial"
+PER_KEY: Final = "; if keys begin with different values, pass them as --initial-per-key"
+
+
+def read_per_key(argument: str) -> dict[str, Any]:
+    """Return the JSON object in the argument of --initial-per-key, or in the file that it names.
+    Raises `UsageError`."""
+    is_inline = argument.lstrip().startswith("{")
+    try:
+        text = argument if is_inline else content(Path(argument))
+        return msgspec.json.decode(text, type=dict[str, Any])
+    except (HistoryError, msgspec.DecodeError, UnicodeError, RecursionError) as e:
+        raise UsageError(
+            f'--initial-per-key: expected a JSON object such as {{"x": 10}}, or a file that '
+            f"contains one: {e}"
+        ) from e
+
+
+def unused_keys_warnings(initial: PerKey, keys: Iterable[Hashable]) -> list[str]:
+    """Return a warning if keys are listed that are not among the `keys` of the history."""
+    used = dict.fromkeys(map(key_name, keys))
+    unused = [name for name in initial.values if name not in used]
+    if not unused:
+        return []
+    return [
+        f"--initial-per-key lists keys that are not in the history: {_listed(unused)}; "
+        f"the history has {_listed([*used]) or 'no keys'}"
+    ]
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - LISTED_MAX} more" if len(names) > LISTED_MAX else ""
+    return ", ".join(names[:LISTED_MAX]) + more
+
+
+def hint(initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Transaction]) -> str:
+    """Return a clause that names the option which may explain reads of values that were never
+    written; empty if the user has already set it.
+
+    Args:
+        initial: The initial value that was passed, or a `PerKey`.
+        evidence: Of the invalid verdict.
+        transactions: The beginning of the history, if its operations can be seen as transactions.
+    """
+    written = {step[1:] for t in transactions for step in t.steps if step[0] in ("w", "append")}
+    lists = {key for t in transactions for what, key, _ in t.steps if what == "append"}
+    first: dict[Hashable, Any] = {}  # the first unwritten value that was read from each key
+    for t in transactions:
+        for what, key, value in t.steps if t.known else ():
+            is_value = what == "r" and key not in lists and value not in (None, ())
+            if is_value and (key, value) not in written:
+                first.setdefault(key, value)
+    for witness in witnesses(evidence):
+        found = witness.diagnosis
+        if found and found.id == "value-never-written" and found.keys:
+            first.setdefault(freeze(found.keys[0]), freeze(found.value))
+    if isinstance(initial, PerKey):
+        unlisted = (key for key in first if key_name(key) not in initial.values)
+        missing = [key_name(key) for key in unlisted if first[key] != initial_of(initial, key)]
+        return f"; --initial-per-key does not list {_listed(missing)}" if missing else ""
+    if len({*first.values()}) > 1:
+        return PER_KEY
+    return ONE_VALUE if initial is None else ""

@@ -1,0 +1,28 @@
+"""Distinguishes writes of the same value to a key; see `repeats`."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """One of several writes of `value` to a key. It is printed as the value."""
+
+    value: Hashable
+    number: int
+
+    def __str__(self) -> str:
+        return str(self.value)
+
+    def __repr__(self) -> str:
+        return repr(self.value)
+
+
+def original(value: Any) -> Any:
+    """Return a value, or a list of elements, as it was recorded."""
+    if isinstance(value, tuple):
+        return tuple(each.value if isinstance(each, Copy) else each for each in value)
+    return value.value if isinstance(value, Copy) else value

@@ -1,0 +1,156 @@
+"""Isolation of histories in which a value is written to a key more than once.
+
+A read of such a value does not identify the write that it saw, and trying every choice is
+exponential. Instead, each of these writes gets a value of its own, a `Copy`, and two histories are
+checked:
+
+- The *certain* history omits the ambiguous reads. Omitting a read only removes constraints, so a
+  violation in this history is a violation whichever writes those reads saw.
+- The *guessed* history assigns each ambiguous read to the most recent matching write. If this
+  history satisfies a level, the assignment explains the original history.
+
+The verdict is unknown if neither applies. Without ambiguous reads, both histories are the same and
+the verdict is exact.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import replace
+from itertools import islice
+from typing import Any, NamedTuple
+
+from harness.checkers.isolation.checker import Contradiction, Levels, Limits
+from harness.checkers.isolation.copies import Copy
+from harness.checkers.isolation.observed import Transaction
+from harness.checkers.isolation.selects import Step
+from harness.models.initial import initial_of
+
+
+class Unique(NamedTuple):
+    """The two histories with unique values. `guessed` is None if there are selects, because a range
+    of values can't be compared with a `Copy`."""
+
+    certain: Sequence[Transaction]
+    guessed: Sequence[Transaction] | None
+
+
+class _Write(NamedTuple):
+    """A write of a repeated value. `ended`: when its transaction committed; infinite if that is
+    unknown. `writer`: the index of the transaction, -1 for the initial state."""
+
+    ended: float
+    writer: int
+    value: Hashable
+
+
+def made_unique(transactions: Sequence[Transaction], initial: Any) -> Unique:
+    """Return the certain and the guessed history. `initial`: as for `Levels`."""
+    renaming = _Renaming(transactions, initial)
+    certain, guessed = [], []
+    for number, t in enumerate(transactions):
+        steps = list(renaming.steps(number, t))
+        certain.append(replace(t, steps=tuple(step for step, is_sure in steps if is_sure)))
+        guessed.append(replace(t, steps=tuple(step for step, _ in steps)))
+    has_selects = any(step[0] == "select" for t in transactions for step in t.steps)
+    return Unique(certain, None if has_selects else guessed)
+
+
+class _Renaming:
+    """Replaces repeated values by copies."""
+
+    def __init__(self, transactions: Sequence[Transaction], initial: Any) -> None:
+        writes: dict[tuple[Hashable, Hashable], list[_Write]] = {}
+        self._lists: set[Hashable] = set()
+        for number, t in enumerate(transactions):
+            for position, (what, key, value) in enumerate(() if t.aborted else t.steps):
+                if what not in ("w", "append") or value is None:
+                    continue  # the core distinguishes deletes itself
+                same = writes.setdefault((key, value), [])
+                if what == "append":
+                    self._lists.add(key)
+                elif not same and value == initial_of(initial, key):
+                    same.append(_Write(-1, -1, value))
+                if what == "w" and same and same[-1].writer == number:
+                    same[-1] = same[-1]._replace(writer=-2)  # overwritten by its own transaction
+                ended = math.inf if t.ended is None else t.ended
+                same.append(_Write(ended, number, Copy(value, t.began << 32 | position)))
+        self._writes = {
+            written: sorted((w for w in same if w.writer != -2), key=lambda w: w.ended)
+            for written, same in writes.items()
+            if len(same) > 1
+        }
+
+    def steps(self, number: int, t: Transaction) -> Iterator[tuple[Step, bool]]:
+        """Yield each step with unique values, and whether it is certain."""
+        own: dict[Hashable, tuple[Hashable, Hashable]] = {}  # the last write: recorded, renamed
+        for position, (what, key, value) in enumerate(t.steps):
+            if what == "select":  # only the rows that it found are kept
+                yield from (self._read(number, t, row, seen, own) for row, seen in value)
+            elif what == "r":
+                yield self._read(number, t, key, value, own)
+            else:
+                repeats = not t.aborted and (key, value) in self._writes
+                own[key] = value, Copy(value, t.began << 32 | position) if repeats else value
+                yield (what, key, own[key][1]), True
+
+    def _read(
+        self, number: int, t: Transaction, key: Hashable, seen: Any, own: dict[Hashable, Any]
+    ) -> tuple[Step, bool]:
+        if key in self._lists:
+            elements = self._elements(key, seen) if isinstance(seen, tuple) else seen
+            return ("r", key, elements), elements == seen
+        writes = self._writes.get((key, seen))
+        if writes is None:
+            return ("r", key, seen), True
+        if key in own:  # any other value than its own is an anomaly, whoever wrote it
+            return ("r", key, own[key][1] if own[key][0] == seen else writes[0].value), True
+        # A transaction can't have seen a write that it made later.
+        others = list(islice((w for w in writes if w.writer != number), 2)) or writes
+        earlier = bisect_left(writes, float(t.began), key=lambda w: w.ended)
+        guess = writes[earlier - 1] if earlier else others[0]
+        return ("r", key, guess.value), len(others) == 1
+
+    def _elements(self, key: Hashable, seen: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return a list whose repeated elements are assigned to appends in commit order."""
+        counts: Counter[Hashable] = Counter()
+        elements = []
+        for element in seen:
+            appends = self._writes.get((key, element))
+            if appends is None:
+                elements.append(element)
+            else:
+                elements.append(appends[min(counts[element], len(appends) - 1)].value)
+                counts[element] += 1
+        return tuple(elements)
+
+
+class RepeatedLevels(Levels):
+    """Checks the levels of a history with repeated values. Counterexamples come from the certain
+    history."""
+
+    def __init__(self, unique: Unique, initial: Any, *, timed: bool, why: str) -> None:
+        """`why`: names a repeated value, as the reason for an unknown verdict."""
+        super().__init__(unique.certain, initial, timed=timed)
+        self._certain = Levels(unique.certain, initial, timed=timed, core=self._core)
+        self._guessed: Levels | None = self._certain
+        if unique.guessed != unique.certain:
+            guessed = unique.guessed
+            self._guessed = None if guessed is None else Levels(guessed, initial, timed=timed)
+        if self._guessed is not None:
+            self.transactions, self.reads = self._guessed.transactions, self._guessed.reads
+        self._why = why
+
+    def _search(self, level: str, work: int) -> Contradiction:
+        found = self._certain._contradiction(level, work)
+        if found.valid is False or self._guessed is self._certain:
+            return found
+        if self._guessed is not None and self._guessed.holds(level, work) is True:
+            return Contradiction()
+        return Contradiction(undecided=f"not decided: {self._why}")
+
+    def _known(self, level: str) -> Limits:
+        return Limits([level]) if self._guessed is None else self._guessed._known(level)

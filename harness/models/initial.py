@@ -1,0 +1,53 @@
+"""Initial values that differ between keys: `harness check --initial-per-key`."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from functools import cached_property
+from typing import Any
+
+from harness.history.columns import freeze
+from harness.history.truth import told_apart
+
+
+class PerKey:
+    """The initial value of each key, accepted wherever one initial value for all keys is.
+
+    Attributes:
+        values: The listed values, by `key_name`.
+        default: The initial value of the keys that are not listed.
+    """
+
+    def __init__(self, values: Mapping[Any, Any], default: Hashable = None) -> None:
+        self.values = {key_name(key): freeze(told_apart(value)) for key, value in values.items()}
+        self.default = default
+
+    def __str__(self) -> str:
+        return "a value"  # completes "keys that begin with …"
+
+    def of_group(self, group: Hashable) -> PerKey:
+        """Return the values of one group of transactions, whose keys are listed as `GROUP/KEY`."""
+        return PerKey(self._groups.get(key_name(group), {}), self.default)
+
+    @cached_property
+    def _groups(self) -> dict[str, dict[str, Hashable]]:
+        groups: dict[str, dict[str, Hashable]] = {}
+        for name, value in self.values.items():
+            group, _, key = name.partition("/")
+            # The model uses the bare key, and its counterexamples use the full name.
+            groups.setdefault(group, {}).update({key: value, name: value})
+        return groups
+
+
+def initial_of(initial: Any, key: Hashable) -> Any:
+    """Return the initial value of a key. `initial`: a `PerKey`, or the value of every key."""
+    if isinstance(initial, PerKey):
+        return initial.values.get(key_name(key), initial.default)
+    return initial
+
+
+def key_name(key: Hashable) -> str:
+    """Return a key as a JSON object names it: `"1"` names both the number and the string."""
+    name = str(int(key) if isinstance(key, float) and key.is_integer() else key)
+    # In `GROUP/KEY`, the isolation checker quotes the strings that look like numbers.
+    return name.replace('"', "") if "/" in name else name

@@ -1,0 +1,124 @@
+"""`harness check --initial-per-key`."""
+
+from __future__ import annotations
+
+import json
+import random
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.checkers.isolation import LEVELS, Isolation
+from harness.checkers.linearizability import check
+from harness.history.recorded import Recorded
+from harness.models.initial import PerKey
+from harness.models.transactions import Transactions
+from tests.checkers.isolation.definitions import drawn, history
+from tests.cli.test_check import checked, jsonl, txn
+
+LISTED = '{"1": 10, "b": 20}'
+
+
+def operations(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[str]]:
+    """Return a history of single steps in one of three forms, and the options to read it."""
+    if form == "transactions":
+        return jsonl(*(txn(0, list(step)) for step in steps)), ["--initial-per-key", LISTED]
+    if form == "groups":
+        made = ((0, "ok", "txn", [7, [list(step)]]) for step in steps)
+        return jsonl(*made), ["--independent", "--initial-per-key", '{"7/1": 10, "7/b": 20}']
+    made = ((0, "ok", {"r": "read", "w": "write"}[f], [key, value]) for f, key, value in steps)
+    return jsonl(*made), ["--independent", "--initial-per-key", LISTED]
+
+
+@pytest.mark.parametrize(
+    ("form", "model"),
+    [
+        *(("keys", model) for model in ("register", "sequential", "causal", "read-atomic", "all")),
+        *(
+            (form, model)
+            for form in ("transactions", "groups")
+            for model in ("transactions", "strong-session-serializable", "all")
+        ),
+    ],
+)
+def test_each_key_begins_with_its_own_value(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str, model: str
+) -> None:
+    path = tmp_path / "h.json"
+
+    def result(*more: tuple[str, Any, Any]) -> tuple[int, str]:
+        text, options = operations(form, ("r", 1, 10), ("r", "b", 20), ("r", "c", 0), *more)
+        path.write_text(text)
+        report = ["--explain", "--report", str(tmp_path / "report.html")]
+        return checked(path, capsys, "--model", model, "--initial", "0", *options, *report)
+
+    assert result(("w", 1, 20), ("r", 1, 20))[0] == 0
+    assert result(("w", 1, 11), ("w", 1, 10), ("r", 1, 10))[0] == 0
+    assert result(("r", 1, 20))[0] == 1
+    code, output = result(("w", 1, 11), ("r", 1, 10))
+    assert code == 1
+    assert "never written" not in output
+    assert "does not list" in result(("r", "d", 5))[1]
+
+
+@pytest.mark.parametrize("model", ["register", "serializable", "causal", "all"])
+@pytest.mark.parametrize(("second", "option"), [(10, "--initial"), (20, "--initial-per-key")])
+def test_the_hint_names_the_option_that_fits(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, second: int, option: str
+) -> None:
+    path = tmp_path / "h.json"
+    path.write_text(operations("keys", ("r", 1, 10), ("r", "b", second))[0])
+    assert f"as {option}\n" in checked(path, capsys, "--model", model, "--independent")[1]
+
+
+@pytest.mark.parametrize("model", ["counter", "pn-counter", "all"])
+def test_values_come_from_a_file_and_unused_keys_are_reported(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str
+) -> None:
+    path, values = tmp_path / "h.json", tmp_path / "initial.json"
+    path.write_text(jsonl((0, "ok", "add", ["a", 1]), (0, "ok", "read", ["a", 6])))
+    values.write_text('{"a": 5, "typo": 1}', encoding="utf-16")
+    options = ["--model", model, "--independent", "--initial-per-key", str(values)]
+    code, output = checked(path, capsys, *options)
+    assert code == 0
+    assert "not in the history: typo; the history has a" in output
+
+
+@pytest.mark.parametrize(
+    ("model", "operation", "values", "error"),
+    [
+        ("register", (0, "ok", "read", 1), LISTED, "the history has no keys"),
+        ("register", (0, "ok", "read", 1), "{1: 2}", "expected a JSON object"),
+        ("register", (0, "ok", "read", 1), "missing.json", "can't read missing.json"),
+        ("serializable", txn(0, ["append", 1, 2]), LISTED, "must begin empty"),
+        ("serializable", txn(0, ["delete", 1, None]), LISTED, "neither deleted nor selected"),
+    ],
+)
+def test_unsupported_uses_are_errors(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, operation: tuple, values: str,
+    error: str,
+) -> None:  # fmt: skip
+    path = tmp_path / "h.json"
+    path.write_text(jsonl(operation))
+    code, output = checked(path, capsys, "--model", model, "--initial-per-key", values)
+    assert code == 254
+    assert error in output
+
+
+def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
+    first = {"x": -1, "y": -2}
+    initial = PerKey(first)
+    for seed in range(150):
+        rng = random.Random(seed)
+        plain, level = drawn(rng), rng.choice(list(LEVELS))
+        with_values = history([
+            replace(t, steps=[(f, key, first[key] if v is None else v) for f, key, v in t.steps])
+            for t in plain
+        ])  # fmt: skip
+        found = Isolation(level, initial=initial).check(Recorded(with_values))
+        json.dumps(found.evidence)
+        assert found.valid == Isolation(level).check(Recorded(history(plain))).valid, seed
+        expected = check(history(plain), Transactions()).valid
+        assert check(with_values, Transactions(initial)).valid == expected, seed
