@@ -4,13 +4,11 @@
 from __future__ import annotations
 
 import dataclasses
-import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,55 +19,34 @@ from harness.checkers.consistency.checker import RepeatedSessions
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import STRICT, Levels
 from harness.checkers.isolation.observed import (
-    ROWS,
-    STEPS,
     Repeated,
     Transaction,
     told,
-    transaction,
 )
 from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
 from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.checker import check_columns
 from harness.checkers.linearizability.outcome import Budget, budget_of
+from harness.checkers.subject import Reading, Subject, is_pair
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
-from harness.formats import columns_file, format_of
-from harness.formats.scanned import Events, Scanned, scan
-from harness.formats.text import head
-from harness.history.columns import Columns, freeze, split
-from harness.history.compressed import content
-from harness.history.operations import History, Pair
+from harness.formats.layout import Alternative
+from harness.formats.names import READS
+from harness.formats.records import mapping_hint
+from harness.history.columns import freeze, split
+from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.models import Model
 from harness.models.initial import PerKey
 
+__all__ = ["Checked", "Reading", "Subject", "check_file", "explanation_lines"]
+
+MAX_ALTERNATIVES: Final = 12  # ways to read a file that are checked; each costs a whole check
 UNBOUNDED: Final = 1 << 60  # configurations
 # What models raise for operations that they don't know.
 UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
-KEPT_FROM: Final = 100_000  # operations from which columns are cached; others need no cache
 HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
-
-
-@dataclass(frozen=True, kw_only=True)
-class Reading:
-    """How a file is read and checked. `model`: the name of a model, of an isolation level or of a
-    model of consistency. `independent`: whether values are [key, value]; None: detected from the
-    values. `observe_differed`: a cas that failed without an error observed another value.
-    `initial`: the first value of each object, None for that of the model. `seconds`, `memory_mb`:
-    the budget; None: the default. `initial_per_key`: the first values of some keys, which override
-    `initial`."""
-
-    model: str
-    independent: bool | None = None
-    format_name: str | None = None
-    nil_is_a_value: bool = False
-    observe_differed: bool = False
-    initial: Any = None
-    initial_per_key: Mapping[Any, Any] | None = None
-    seconds: float | None = None
-    memory_mb: int | None = None
 
 
 @dataclass(frozen=True)
@@ -84,169 +61,58 @@ class Checked:
     subject: Subject | None = None
 
 
-# A value [group, steps], in JSON or EDN. It must be known before the file is read.
-_GROUPED: Final = re.compile(
-    r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
-    r"""(?:r|w|append|delete|select)["\s]"""
-)
-
-
-class Subject:
-    """The history in a file, which is read on demand. `ours`: it is of a run of the harness."""
-
-    def __init__(self, path: Path, how: Reading) -> None:
-        self.file = path / "history.jsonl" if path.is_dir() else path
-        self.form = format_of(self.file, how.format_name)
-        grouped = how.independent is None and _GROUPED.search(head(self.file))
-        self.how = dataclasses.replace(how, independent=True) if grouped else how
-        self.ours = (self.file.parent / "test.json").exists()
-        self.warnings: list[str] = []
-        self._was_read = False
-        self.recorded = Recorded(self._history)
-
-    def _history(self) -> History:
-        how = self.how.nil_is_a_value, bool(self.how.independent)
-        history, self.warnings = self.form.read(self.file, *how)
-        self._was_read = True
-        return history
-
-    def operations(self, verdict: Verdict) -> int | None:
-        """Return the number of operations; that of the verdict if the history need not be read."""
-        if self._was_read or self.__dict__.get("scanned") is not None:
-            return len(self.pairs)
-        return verdict.evidence.get("operations")
-
-    @cached_property
-    def scanned(self) -> Scanned | None:
-        """The operations, if the file has a usual history that is scanned."""
-        how, dialect = self.how, self.form.dialect
-        if self._was_read or dialect is None or how.observe_differed:
-            return None
-        drops_nil = not dialect.own and not how.nil_is_a_value
-        return scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
-
-    @property
-    def pairs(self) -> Sequence[Pair]:
-        """The operations of clients, in the order of their invocations."""
-        return self.recorded.pairs if self.scanned is None else self.scanned
-
-    @property
-    def final_reads(self) -> frozenset[int]:
-        """The invocation indices of the operations that the file marks as final."""
-        return frozenset()
-
-    @property
-    def bytes(self) -> int | None:
-        """The memory that the check may take."""
-        return None if self.how.memory_mb is None else self.how.memory_mb << 20
-
-    @cached_property
-    def initial(self) -> Any:
-        """The first value of every object, or a `PerKey`."""
-        default, listed = freeze(self.how.initial), self.how.initial_per_key
-        return PerKey(listed, default) if listed else default
-
-    def transactions(self, limit: int | None = None) -> list[Transaction]:
-        """Return the first operations as transactions. Raises ValueError for malformed steps."""
-        if self.of_steps:
-            return operations.transactions(self.pairs[:limit], keyed=self.keyed)
-        return [transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]]
-
-    @cached_property
-    def of_transactions(self) -> bool:
-        """Whether the operations are lists of steps."""
-        grouped = bool(self.how.independent)
-        if self.scanned is not None:
-            named = any(f.startswith("txn") for f in self.names)
-            return named or self.scanned.has_transactions(grouped=grouped)
-        return any(
-            p.invoke.f.startswith("txn") or _is_steps(p.value, grouped) for p in self.recorded.pairs
-        )
-
-    @cached_property
-    def has_rows(self) -> bool:
-        """Whether transactions delete keys or select them."""
-        if not self.of_transactions:
-            return False
-        if self.scanned is not None and self.file.is_file():
-            # Searching the text is much faster than decoding every operation. A JSON escape could
-            # spell either word.
-            text = content(self.file)
-            if not any(word.encode() in text for word in (*ROWS, "\\u")):
-                return False
-        grouped = bool(self.how.independent)
-        values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
-        return any(step[0] in ROWS for steps in values for step in steps or ())
-
-    @property
-    def of_steps(self) -> bool:
-        """Whether each operation is one step of a transaction, or a compare-and-set."""
-        return not self.of_transactions and all(
-            f in PLAIN or f.startswith("cas") for f in self.names
-        )
-
-    @cached_property
-    def names(self) -> Collection[str]:
-        """The kinds of operations."""
-        if self.scanned is not None:
-            return self.scanned.names
-        return dict.fromkeys(p.invoke.f for p in self.recorded.pairs)
-
-    @cached_property
-    def keyed(self) -> bool:
-        """Whether values are [key, value]: as given, else detected. Raises `UsageError` where that
-        is ambiguous."""
-        given, keyed_format = self.how.independent, self.form.keyed
-        bare = any(not f.startswith(("cas", "txn")) for f in self.names)  # not pairs by itself
-        if given is None and self._may_be_keyed and (self.ours or bare or keyed_format):
-            if not self.ours and not keyed_format:
-                raise UsageError(
-                    f"{self.file}: every value is a pair: add --independent if the pairs are "
-                    "[key, value], else --no-independent"
-                )
-            return True
-        return bool(given)
-
-    @property
-    def _may_be_keyed(self) -> bool:
-        if self.scanned is not None:
-            return bool(self.scanned) and self.scanned.is_keyed
-        pairs = self.recorded.pairs
-        return bool(pairs) and all(_may_be_keyed(p.invoke.value) for p in pairs)
-
-
-PLAIN: Final = frozenset({"read", "write", "append"})
-
-
-def _is_steps(value: Any, grouped: bool) -> bool:
-    steps = value[1] if grouped and _may_be_keyed(value) else value
-    return (
-        isinstance(steps, list)
-        and bool(steps)
-        and all(
-            isinstance(step, list) and bool(step) and step[0] in (*STEPS, *ROWS) for step in steps
-        )
-    )
-
-
-def _may_be_keyed(value: object) -> bool:
-    return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
-
-
 def check_file(path: Path, how: Reading) -> Checked:
     """Check a history file, or the history in a run's folder. Raises `UsageError`."""
     return judged(Subject(path, how), _verdict)
 
 
 def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
-    """Return what `judge` says of a file. Raises `UsageError`."""
+    """Return the verdict of `judge` on a file. It is unknown if another plausible way to read the
+    file gives another verdict. Raises `UsageError`."""
+    try:
+        checked = _checked(subject, judge)
+    except UsageError as e:
+        hint = mapping_hint(subject.known_layout.unrecognized)
+        raise UsageError(f"{e}{hint}" if hint not in str(e) else str(e)) from e
+    verdict, layout = checked.verdict, subject.known_layout
+    if verdict.valid == UNKNOWN:
+        verdict.why += mapping_hint(layout.unrecognized)
+        return checked
+    relevant = [its for its in layout.alternatives if its.affects_valid or not verdict.valid]
+    doubt = layout.unproven if verdict.valid is False else None
+    for tried, alternative in enumerate(relevant):
+        if doubt is None and (
+            tried >= MAX_ALTERNATIVES or _differs(subject, judge, alternative, verdict)
+        ):
+            doubt = alternative.reason
+    if doubt is None:
+        return checked
+    return dataclasses.replace(checked, verdict=Verdict(valid=UNKNOWN, why=f"not decided: {doubt}"))
+
+
+def _differs(
+    subject: Subject, judge: Callable[[Subject], Verdict], other: Alternative, verdict: Verdict
+) -> bool:
+    """Return whether reading a file in another way changes its verdict."""
+    if not subject.can_be_read_again:
+        return True
+    how = dataclasses.replace(subject.how, options=subject.how.options + other.options)
+    try:
+        found = _checked(Subject(subject.file, how), judge).verdict
+    except UsageError:
+        return other.is_likely
+    return found.valid != verdict.valid
+
+
+def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     how, file = subject.how, subject.file
-    recorded, count = subject.recorded, None
+    recorded, count, unused = subject.recorded, None, []
     try:
         unused = _unused_keys(subject)
         verdict = judge(subject)
-        subject.warnings = [*subject.warnings, *unused]
+        subject.require_written_values()
         count = subject.operations(verdict)
+        verdict = _without_observations(subject, verdict) or verdict
     except (Spent, MemoryError) as e:
         spent = f"budget of {e} spent" if isinstance(e, Spent) else "too little memory"
         verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
@@ -258,7 +124,21 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     except UNFIT as e:
         why = misfit(subject, how.model) or e
         raise UsageError(f"{file}: not valid for model {how.model}: {why}") from e
-    return Checked(recorded, verdict, subject.warnings, count, subject)
+    return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
+
+
+def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
+    """Return the verdict unknown if no read observed a value. A single read of nil still proves a
+    lost write. If there are several reads and all are empty, their values are probably missing."""
+    if verdict.valid == UNKNOWN or subject.has_observation:
+        return None
+    reads = sum(p.type == "ok" and p.invoke.f.lower() in READS for p in subject.pairs)
+    if verdict.valid is False and reads < 2:
+        return None
+    why = "not decided: no read observed a value"
+    if reads and not subject.how.nil_is_a_value:
+        why += "; pass --nil-is-a-value if the reads really returned nil"
+    return Verdict(valid=UNKNOWN, why=why)
 
 
 def _verdict(subject: Subject) -> Verdict:
@@ -309,8 +189,8 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
     timeless = [*(name for name, level in LEVELS.items() if not level.timed), *consistency.MODELS]
     if not subject.form.timed and model not in timeless:
         raise UsageError(
-            f"{subject.file}: the format has no real-time order, which a table has by its columns "
-            f"start and end, and Jepsen's by invocations: --model must be one of "
+            f"{subject.file}: the file has no real-time order, which needs either the fields start "
+            f"and end, or a type that marks invocations: --model must be one of "
             f"{', '.join(dict.fromkeys(timeless))}"
         )
     if model in convergence.MODELS:
@@ -406,31 +286,11 @@ def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
 
 def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
     """`name`: of the model, to create one for each key that has an initial value of its own."""
-    columns, pairs = columns_of_file(subject)
+    columns, pairs = subject.columns()
     budget = _budget(subject.how, len(columns), meter)
     keys = columns.keys if isinstance(subject.initial, PerKey) else ()
     models = [named.model(name, subject.initial, key=key) for key in keys]
     return check_columns(columns, model, pairs, budget, models=models)
-
-
-def columns_of_file(subject: Subject) -> tuple[Columns, Callable[[], Mapping[int, Pair]]]:
-    """Return the columns of a history, and what returns its pairs by the index of their
-    invocation."""
-    how, recorded, scanned = subject.how, subject.recorded, subject.scanned
-    if isinstance(scanned, Events):
-        found = scanned.columns(keyed=subject.keyed, primary=subject.ours)
-        if found is not None:
-            return found, lambda: scanned.by_index
-    options = [subject.form.about, subject.ours, how.independent, how.nil_is_a_value,
-               how.observe_differed]  # fmt: skip
-    columns = columns_file.load(subject.file, options)
-    if columns is None:
-        columns = recorded.columns(
-            independent=subject.keyed, primary=subject.ours, observe_differed=how.observe_differed
-        )
-        if len(columns) >= KEPT_FROM and not subject.warnings:
-            columns_file.save(subject.file, options, columns)
-    return columns, lambda: recorded.by_index
 
 
 def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
@@ -455,7 +315,7 @@ def misfit(subject: Subject, model: str, most: int | None = None) -> str:
     for pair in subject.pairs[:most]:
         if pair.type == "fail" or (keyed and pair.value is None):
             continue
-        if keyed and not _may_be_keyed(pair.value):
+        if keyed and not is_pair(pair.value):
             return ""
         own = freeze(pair.value[1] if keyed else pair.value)
         try:

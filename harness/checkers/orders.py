@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers import consistency, convergence, named
 from harness.checkers.consistency import operations
-from harness.checkers.files import UNFIT, Checked, Subject, columns_of_file, is_weak
+from harness.checkers.files import UNFIT, Checked, Subject, is_weak
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.graph import PROCESS, REALTIME
 from harness.checkers.isolation.levels import implied
@@ -79,7 +79,7 @@ def orders(checked: Checked) -> list[Witness]:
 
 def _of_keys(subject: Subject, name: str) -> list[Witness]:
     """Return a linearization of each key."""
-    columns, _ = columns_of_file(subject)
+    columns, _ = subject.columns()
     if len(columns) > OPERATIONS_MAX * KEYS_MAX:
         return []
     keys = ColumnKeys(columns)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ from harness.checkers.isolation import LEVELS
 from harness.checkers.orders import orders
 from harness.cli.check_output import Row, failed, print_csv, print_json, print_one, print_table
 from harness.cli.completion import registered
+from harness.cli.mapping import field_options, mapping_options
 from harness.cli.parameters import Command, Time
 from harness.cli.text import LiveLine
 from harness.errors import UsageError
@@ -58,7 +60,14 @@ if TYPE_CHECKING:
     "format_name",
     type=click.Choice(list(FORMATS)),
     default=None,
-    help="Format of the files.  [default: by their suffix, before .gz or .zst]",
+    help="Format of the files.  [default: detected from their text and suffix]",
+)
+@mapping_options
+@click.option(
+    "--merge",
+    is_flag=True,
+    help="Check all FILES as one history, such as one log for each client. Their times must come "
+    "from one clock.",
 )
 @click.option(
     "--initial",
@@ -134,6 +143,7 @@ def command(
     explain: bool,
     differed: str,
     form: str | None,
+    merge: bool,
     **given: Any,
 ) -> int:
     """Judge histories again and print a line for each FILE.
@@ -142,22 +152,33 @@ def command(
     file of another tool, such as Jepsen or Porcupine; see --format. The exit code is that of the
     worst verdict.
     """
-    how = None
+    how, options = None, field_options(given)
+    found = _found(files, given["format_name"])
+    if model is None and (options or merge):
+        raise UsageError("--field, --operation, --outcome and --merge need --model")
     if model is not None:
         value = None if initial is None else _value(initial)
-        how = Reading(model=model, initial=value, observe_differed=differed == "observe", **given)
-    found = _found(files, given["format_name"])
+        how = Reading(model=model, initial=value, observe_differed=differed == "observe",
+                      options=options, **given)  # fmt: skip
+        if merge:
+            first, *others = _parts(found)
+            found, how = [first], dataclasses.replace(how, merge=others)
     if report is not None and how is None and len(found) > 1:
         raise UsageError("--report: without --model it takes one FILE, as each run has a page")
     if form == "csv":
         print_csv(None)
-    judging = _Judging(how, report, explain=explain)
+    judging = _Judging(how, report, explain=explain, several=len(found) > 1)
     alone = len(found) == 1 and form is None
     with LiveLine() as live:  # one for all: where memory is scarce, there is none for more threads
         for path in found:
             row = judging.row(path, live, alone=alone)
             if form is not None:
                 (print_json if form == "json" else print_csv)(row)
+        if _are_parts(judging.processes):
+            live(
+                "warning: these files have different clients and look like parts of one history; "
+                "each was checked alone: pass --merge to check them together\n"
+            )
     if alone:
         print_one(judging.rows[0])
     elif form is None:
@@ -182,15 +203,36 @@ def _found(files: Sequence[Path], format_name: str | None) -> list[Path]:
     return found
 
 
-class _Judging:
-    """Judges histories. `rows`: what is printed of them, `shown`: what a page shows."""
+def _parts(found: Sequence[Path]) -> list[Path]:
+    """Return the files to merge, each once. Raises `UsageError`."""
+    for path in found:
+        if path.is_dir():
+            why = "it is a whole run" if is_run(path) else "there is no history in this folder"
+            raise UsageError(f"--merge: {path}: {why}")
+    return list({path.resolve(): path for path in found}.values())
 
-    def __init__(self, how: Reading | None, report: Path | None, *, explain: bool) -> None:
+
+def _are_parts(processes: Sequence[frozenset[str]]) -> bool:
+    """Return whether files with these processes look like the logs of different clients."""
+    are_disjoint = sum(map(len, processes)) == len(frozenset().union(*processes))
+    return len(processes) > 1 and (are_disjoint or all(len(its) == 1 for its in processes))
+
+
+class _Judging:
+    """Judges histories. `rows`: what is printed of them, `shown`: what a page shows,
+    `processes`: those of each file that could be merged with others."""
+
+    def __init__(
+        self, how: Reading | None, report: Path | None, *, explain: bool, several: bool
+    ) -> None:
         self.rows: list[Row] = []
         self.shown: list[Shown] = []
+        self.processes: list[frozenset[str]] = []
+        self._noted: set[str] = set()
         self._how = how
         self._report = report
         self._explain = explain
+        self._several = several
 
     def row(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
         """Return the row of a history, which says so if it can't be judged: the others are judged
@@ -203,7 +245,12 @@ class _Judging:
                 raise
             row = failed(str(path), str(e))
             if self._report is not None:
-                self._show(path, Verdict(valid=UNKNOWN, why=str(e)), None)
+                self._show(str(path), Verdict(valid=UNKNOWN, why=str(e)), None)
+        for note in row.notes:
+            text = note.removeprefix(f"{path}: ")
+            if text not in self._noted or not text.startswith("fields used"):
+                live(f"note: {note}\n")  # files with the same fields share one line
+            self._noted.add(text)
         for warning in row.results.warnings:
             live(f"warning: {warning}\n")
         live("")
@@ -222,17 +269,22 @@ class _Judging:
                 write_report(self._report, run.record, run.results, run.recorded)
             return Row(file=str(path), results=run.results, operations=len(run.recorded.pairs))
         found = (check_all if how.model == ALL else check_file)(path, how)
-        verdict = found.verdict
+        verdict, subject = found.verdict, found.subject
+        assert subject is not None
+        if self._several and not subject.ours and found.operations and subject.form.source:
+            self.processes += filter(None, [subject.processes])
+        name = " + ".join(map(str, (path, *how.merge)))
         if self._report is not None:
-            self._show(path, verdict, found.recorded, orders(found))
+            self._show(name, verdict, found.recorded, orders(found))
         results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
                           claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip
         lines = model_lines(verdict)
         lines += explanation_lines(verdict) if self._explain else []
-        return Row(file=str(path), results=results, operations=found.operations, explanation=lines)
+        return Row(file=name, results=results, operations=found.operations, explanation=lines,
+                   notes=subject.known_layout.notes)  # fmt: skip
 
     def _show(
-        self, path: Path, verdict: Verdict, recorded: Recorded | None, its: Sequence[Witness] = ()
+        self, name: str, verdict: Verdict, recorded: Recorded | None, its: Sequence[Witness] = ()
     ) -> None:
         """Keep a history for the page. `recorded`: None if it could not be judged; `its`: orders
         that explain it."""
@@ -240,7 +292,7 @@ class _Judging:
 
         failed = recorded is None
         some = Recorded(History()) if recorded is None else recorded
-        self.shown.append(Shown(str(path), verdict, some, failed=failed, orders=its))
+        self.shown.append(Shown(name, verdict, some, failed=failed, orders=its))
 
 
 def _judged_again(path: Path) -> Judged:

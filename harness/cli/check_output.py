@@ -26,13 +26,14 @@ COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
 @dataclass(frozen=True, kw_only=True)
 class Row:
     """One history. `operations`: their number, if it is known. `explanation`: lines. `failed`: it
-    could not be judged; the results say why."""
+    could not be judged; the results say why. `notes`: how the file was interpreted."""
 
     file: str
     results: Results
     operations: int | None = None
     explanation: Sequence[str] = ()
     failed: bool = False
+    notes: Sequence[str] = ()
 
     @property
     def verdict(self) -> str:
@@ -140,6 +141,7 @@ def print_json(row: Row) -> None:
             name: {"verdict": WORDS[valid], "why": why} for name, (valid, why) in row.claims.items()
         },
         "warnings": row.results.warnings,
+        "notes": list(row.notes),
     }
     echo_data(json.dumps(document, ensure_ascii=False))
 

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
 
 import click
 
 from harness import printing
+from harness.cli.mapping import field_options, mapping_options
 from harness.cli.parameters import Command
 from harness.cli.text import LiveLine
 from harness.errors import HistoryError, UsageError
-from harness.formats import format_of
+from harness.formats import detect, read_files
 from harness.formats.exports import write_edn, write_json, write_table
+from harness.formats.layout import FieldOptions, Layout, Reading
+from harness.formats.own import is_in_run
 from harness.formats.shapes import Shaped, by_key, has_transactions, shaped
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
@@ -26,7 +30,8 @@ from harness.history.recorded import Recorded
 @click.option("--keys", type=click.Path(path_type=Path, file_okay=False), default=None,
               help="Write a file for each key into this folder, as Knossos and elle-cli check one "
               "object at a time.")  # fmt: skip
-def command(file: Path, name: str, keys: Path | None) -> int:
+@mapping_options
+def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
     """Print a history as Jepsen, Knossos, Elle and elle-cli read it, or as a table.
 
     FILE is a history in any format that `harness check` reads, or the folder of a run.
@@ -34,8 +39,10 @@ def command(file: Path, name: str, keys: Path | None) -> int:
     try:
         with LiveLine() as live:
             live(f"reading {file}")
-            history, keyed, warnings = _read(file, by_key=keys is not None)
-        for warning in warnings:
+            history, keyed, layout = _read(file, field_options(given), by_key=keys is not None)
+        for note in layout.notes:
+            printing.echo(f"note: {note}", err=True)
+        for warning in layout.warnings:
             printing.echo(f"warning: {warning}", err=True)
         events = shaped(history, keyed=keyed)
         keyed = keyed and not has_transactions(history, keyed=True)
@@ -51,14 +58,14 @@ def command(file: Path, name: str, keys: Path | None) -> int:
     return 0
 
 
-def _read(file: Path, *, by_key: bool) -> tuple[History, bool, list[str]]:
-    """Return a history, whether its values are [key, value], and warnings. Of a run, only what the
-    primary answered is one history of the database. `by_key`: the user says that they are."""
+def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, bool, Layout]:
+    """Return a history, whether its values are [key, value], and its layout. Of a run, only what
+    the primary answered is one history of the database. `by_key`: the user says that they are."""
     path = file / "history.jsonl" if file.is_dir() else file
-    form = format_of(path, None)
-    history, warnings = form.read(path, True, form.keyed)
-    if not (path.parent / "test.json").exists():
-        return history, form.keyed or (by_key and _has_keys(history.pairs())), warnings
+    how = Reading(nil_is_a_value=True, options=options)
+    history, layout = read_files([path], [detect(path, None)], how)
+    if not is_in_run(path):
+        return history, layout.keyed or (by_key and _has_keys(history.pairs())), layout
     recorded = Recorded(history)
     kept = recorded.primary_pairs
     keyed = _has_keys(kept)
@@ -67,8 +74,8 @@ def _read(file: Path, *, by_key: bool) -> tuple[History, bool, list[str]]:
         others -= {id(op) for p in kept for op in (p.invoke, p.done)}
         history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
         left_out = len(recorded.pairs) - len(kept)
-        warnings = [*warnings, f"{left_out} operations that replicas answered are left out"]
-    return history, keyed, warnings
+        layout.warnings.append(f"{left_out} operations that replicas answered are left out")
+    return history, keyed, layout
 
 
 def _has_keys(pairs: Sequence[Pair]) -> bool:

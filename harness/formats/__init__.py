@@ -8,26 +8,34 @@ name the file, the line, and what was expected. docs/histories.md has an example
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import msgspec
-
 from harness.errors import HistoryError, UsageError
-from harness.formats import jepsen, jepsen_logs, porcupine, tables, transactions
-from harness.formats.jepsen import Found, Reading
+from harness.formats import jepsen, jepsen_logs, tables, transactions
+from harness.formats.fields import FieldMap
+from harness.formats.layout import FieldOptions, Found, Layout, Parsed, Reading, Source
+from harness.formats.own import is_foreign, read_own
+from harness.formats.records import read_records
 from harness.formats.scanned import Dialect
 from harness.formats.text import head
-from harness.history import Op, read_history
-from harness.history.compressed import content, plain_name
+from harness.history import History
+from harness.history.compressed import plain_name
 
 
 class Format(NamedTuple):
-    """A file format. `read` takes a path, whether nil is a value in a read, and whether values are
-    [key, value]; it returns (history, warnings) and raises `HistoryError`. `keyed`: values are
-    always [key, value]. `timed`: whether the order of operations is that of real time. `dialect`:
-    how its usual histories are scanned, if they are, see `scanned`."""
+    """A file format.
+
+    Attributes:
+        read: Takes a path, whether nil is a value in a read, and whether values are [key, value].
+            Returns the history and warnings. Raises `HistoryError`.
+        keyed: Values are always [key, value].
+        timed: The order of operations is that of real time.
+        dialect: How the native core scans ordinary files of this format, if it can.
+        parse: Like `read`, with all options, and with all that the reader found out.
+        source: Returns the records of a file, if the format has named fields.
+    """
 
     about: str
     suffix: str
@@ -35,101 +43,118 @@ class Format(NamedTuple):
     keyed: bool = False
     timed: bool = True
     dialect: Dialect | None = None
+    parse: Callable[[Path, Reading], Parsed] | None = None
+    source: Callable[[Path, FieldOptions], Source] | None = None
 
 
-def _reader(
-    read: Callable[[Path, Reading], Found], *, invoked: bool = True
-) -> Callable[..., Found]:
-    """Return the `read` of a format, which refuses what is nested too deeply."""
+def _format(
+    about: str,
+    suffix: str,
+    parse: Callable[[Path, Reading], Parsed] | None = None,
+    source: Callable[[Path, FieldOptions], Source] | None = None,
+    *,
+    keyed: bool = False,
+    timed: bool = True,
+    dialect: Dialect | None = None,
+) -> Format:
+    def read(path: Path, nil_is_a_value: bool = False, keyed: bool = False) -> Found:
+        history, layout = read_files([path], [form], Reading(nil_is_a_value, keyed))
+        return history, layout.warnings
 
-    def guarded(path: Path, nil_is_a_value: bool = False, keyed: bool = False) -> Found:
-        try:
-            return read(path, Reading(nil_is_a_value, keyed, invoked))
-        except RecursionError:
-            raise HistoryError(f"can't read {path}: values are nested too deeply") from None
-
-    return guarded
-
-
-def _own(path: Path, how: Reading) -> Found:
-    """Read a history of the harness; or one of another tool, saved as lines of JSON."""
-    if _is_foreign(head(path)):
-        return jepsen.history_in_json(path, how)
-    if _is_exported(path):
-        return jepsen.history_in_json(path, how._replace(nil_is_a_value=True))
-    history, warnings = read_history(path)
-    jepsen.tell_apart(history)
-    return history, warnings
+    form = Format(about, suffix, read, keyed, timed, dialect, parse, source)
+    return form
 
 
-def _is_exported(path: Path) -> bool:
-    """Return whether `harness export` wrote the file, with results in a field of their own. A run's
-    file, which may be large, and what can be read only once, are not searched."""
-    is_run = (path.parent / "test.json").exists()
-    return not is_run and path.is_file() and b'"returned":' in content(path)
-
-
-def _is_foreign(text: str) -> bool:
-    first = text.lstrip().split("\n", 1)[0]
-    try:
-        msgspec.json.decode(first, type=Op)
-    except (msgspec.DecodeError, RecursionError):
-        is_list = first.startswith("[")
-        return is_list or re.match(r'\{.*"(type|process|value)"\s*:', first) is not None
-    return False
+def _sessions(read: Callable[[Path], History]) -> Callable[[Path, Reading], Parsed]:
+    return lambda path, how: Parsed(read(path), Layout(timed=False))
 
 
 FORMATS: Final[Mapping[str, Format]] = {
-    "jsonl": Format("the harness' own", ".jsonl", _reader(_own), dialect=Dialect(own=True)),
-    "edn": Format(
-        "Jepsen, EDN", ".edn", _reader(jepsen.history_in_edn), dialect=Dialect(edn=True)
+    "jsonl": _format(
+        "the harness' own", ".jsonl", read_own, jepsen.json_source, dialect=Dialect(own=True)
     ),
-    "json": Format(
-        "Jepsen, elle-cli: JSON", ".json", _reader(jepsen.history_in_json), dialect=Dialect()
+    "edn": _format("Jepsen, EDN", ".edn", source=jepsen.edn_source, dialect=Dialect(edn=True)),
+    "json": _format(
+        "Jepsen, elle-cli, Porcupine: JSON", ".json", source=jepsen.json_source, dialect=Dialect()
     ),
-    "jepsen-log": Format("Jepsen's log", ".log", _reader(jepsen_logs.read_logged)),
-    "kv": Format(
-        "Porcupine's texts of a key-value store", ".txt",
-        _reader(lambda path, how: porcupine.history_of_keys(path)), keyed=True,
+    "jepsen-log": _format("Jepsen's log", ".log", jepsen_logs.read_logged),
+    "kv": _format(
+        "Porcupine's texts of a key-value store", ".txt", source=jepsen.edn_source, keyed=True
     ),
-    "jepsen-txt": Format("Jepsen's history.txt", ".txt", _reader(jepsen_logs.read_printed)),
-    "awdit": Format(
-        "AWDIT's texts of transactions in sessions", ".txt",
-        _reader(lambda path, how: (transactions.read_awdit(path), [])), timed=False,
+    "jepsen-txt": _format("Jepsen's history.txt", ".txt", jepsen_logs.read_printed),
+    "awdit": _format(
+        "AWDIT's texts of transactions in sessions", ".txt", _sessions(transactions.read_awdit),
+        timed=False,
     ),
-    "plume": Format(
+    "plume": _format(
         "texts of transactions as Plume, IsoVista and PolySI have them", ".txt",
-        _reader(lambda path, how: (transactions.read_plume(path), [])), timed=False,
-        dialect=Dialect(sessions=True),
+        _sessions(transactions.read_plume), timed=False, dialect=Dialect(sessions=True),
     ),
-    "csv": Format("tables with a header", ".csv", _reader(tables.read_table)),
+    "csv": _format("tables with a header", ".csv", source=tables.table_source),
 }  # fmt: skip
+
+
+def read_files(paths: Sequence[Path], forms: Sequence[Format], how: Reading) -> Parsed:
+    """Return the history in a file, or the merged history of several files, each in its format.
+    Raises `HistoryError`."""
+    path, form = paths[0], forms[0]
+    how = how._replace(nil_is_a_value=how.nil_is_a_value or form.keyed)
+    try:
+        if len(paths) == 1 and form.parse is not None and not (how.options and form.source):
+            if how.options.fields or how.options.outcomes:
+                raise HistoryError(f"{path}: the format has no named fields to map")
+            return form.parse(path, how)
+        sources = []
+        for path, form in zip(paths, forms, strict=True):
+            if form.source is None:
+                raise HistoryError(f"{path}: --merge needs a table, JSON or EDN, with times")
+            sources.append(form.source(path, how.options))
+        is_own = form.parse is read_own and not is_foreign(head(path))
+        return read_records(sources, how._replace(nil_is_a_value=True) if is_own else how)
+    except RecursionError:
+        raise HistoryError(f"can't read {path}: values are nested too deeply") from None
+
 
 # How texts of each format begin, for files whose suffix does not tell it.
 _BEGINNINGS: Final = (
     ("jsonl", r'\{"index":'),
-    ("json", r'\[?\s*\{\s*"'),
+    ("json", r'[\[\s]*\{\s*"'),
     ("kv", r"\{.*:key\s"),
-    ("edn", r"[\[(]?\s*\{.*:type\s"),
+    ("edn", r"(;.*\s+)*[\[(]?\s*(#\S+\s*)?\{\s*:\w"),
     ("jepsen-txt", r"\S+\s+:(invoke|info)\s"),
     ("jepsen-log", r"(.*\n)*?.*\bjepsen\.\S+.*\s:(invoke|info)\s"),
     ("plume", r"[rw]\("),
     ("awdit", r"[rw]\s+\S+\s+\S+\s*$|-+\s*$|=+\s*$"),
 )
 
+# A suffix chooses among formats that share a syntax.
+_SYNTAX: Final = {name: name for name in FORMATS} | {"jsonl": "json", "kv": "edn"}
+
 
 def format_of(path: Path, name: str | None) -> Format:
-    """Return the format of that name, or that of the file's suffix; if several have it, or none,
-    that of its text. Raises `UsageError`."""
+    """Return the format of a file, see `detect`. `keyed` and `timed` are set from the first lines
+    of a table; of other files only `read_files` knows them for certain. Raises `UsageError`, also
+    for a table that lacks a required column."""
+    form, text = detect(path, name), head(path)
+    if form is FORMATS["csv"]:
+        try:
+            whole_lines = text.rpartition("\n")[0] or text
+            fields = FieldMap(tables.source_of_text(path, whole_lines), FieldOptions())
+            fields.require_roles()
+        except HistoryError as e:
+            raise UsageError(str(e)) from e
+        return form._replace(keyed=fields.keyed, timed=fields.timed)
+    if form.source is not None and _lacks_invocations(text):
+        return form._replace(timed=False, dialect=None)
+    return form
+
+
+def detect(path: Path, name: str | None) -> Format:
+    """Return the format of that name. Without a name, return the format that the decoded text of
+    the file begins like, or else that of its suffix. Raises `UsageError`."""
     text = head(path)
-    name = name or _name_of(path, text)
-    if name == "csv":
-        return _table(path, text)
-    form = FORMATS[name]
-    if (name in ("edn", "json") or _is_foreign(text)) and _lacks_invocations(text):
-        read = jepsen.history_in_edn if name == "edn" else jepsen.history_in_json
-        return form._replace(read=_reader(read, invoked=False), timed=False, dialect=None)
-    if form.dialect is not None and form.dialect.own and _is_foreign(text):
+    form = FORMATS[name or _name_of(path, text)]
+    if form.dialect is not None and form.dialect.own and is_foreign(text):
         return form._replace(dialect=Dialect())
     return form
 
@@ -137,12 +162,15 @@ def format_of(path: Path, name: str | None) -> Format:
 def _name_of(path: Path, text: str) -> str:
     suffix = plain_name(path).suffix.lower().replace(".tsv", ".csv")
     names = [name for name, form in FORMATS.items() if form.suffix == suffix]
-    if len(names) == 1:
-        return names[0]
     begins = text.lstrip()
-    for name, beginning in _BEGINNINGS:
-        if re.match(beginning, begins, re.MULTILINE):
-            return name
+    found = next((n for n, start in _BEGINNINGS if re.match(start, begins, re.MULTILINE)), None)
+    if len(names) == 1 and (found is None or _SYNTAX.get(found) == _SYNTAX.get(names[0])):
+        is_table = found is None and begins[:1] not in "{[(;" and tables.has_operations(text)
+        return "csv" if is_table else names[0]
+    if len(names) == 1 and names[0] == "csv" and tables.has_operations(text) and found == "awdit":
+        return "csv"  # under a ruler
+    if found is not None:
+        return found
     if tables.has_operations(text):
         return "csv"
     if names and begins[:1] in ("", "{"):
@@ -162,11 +190,3 @@ def _lacks_invocations(text: str) -> bool:
     words = re.findall(r":type\s+:?\"?(\w+)|\"type\"\s*:\s*\":?(\w+)", text)
     types = {(edn or json).lower() for edn, json in words}
     return "ok" in types and "invoke" not in types
-
-
-def _table(path: Path, text: str) -> Format:
-    try:
-        header = tables.header_of(path, text)
-    except HistoryError as e:
-        raise UsageError(str(e)) from e
-    return FORMATS["csv"]._replace(keyed=header.keyed, timed=header.timed)

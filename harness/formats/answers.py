@@ -12,7 +12,9 @@ from typing import Any, Final, NamedTuple
 READING: Final = frozenset(("r", "read"))
 _STEPS: Final = frozenset(("r", "w", "append", "read", "write"))
 # Operations whose answer has the value that they were given, if it has one value.
-WRITING: Final = frozenset(("write", "put", "append", "add", "enqueue", "push", "insert", "cas"))
+WRITING: Final = frozenset(
+    ("write", "put", "set", "append", "add", "enqueue", "push", "insert", "cas")
+)
 
 
 class Answer(NamedTuple):
@@ -40,13 +42,25 @@ def answer(f: str, asked: Any, value: Any, *, keyed: bool = False) -> Answer:
     same = asked == value and (type(value) is bool) == (type(asked) is bool)
     if f not in WRITING or asked is None or same:
         return Answer(value)
-    if value is None:
+    if value is None or value in ("OK", "ok"):  # Redis acknowledges SET with OK
         return Answer(asked)
     if f == "cas" and type(asked) is list is not type(value):
         return Answer(value, f"{_told(value)} instead of {_told(asked)}")
     if type(value) is list and (type(asked) is not list or len(asked) != len(value)):
         return Answer(value)  # with a result
     return Answer(value, None, f"{_told(value)} instead of {_told(asked)}")
+
+
+def completed_by(asked: Any, value: Any) -> Any:
+    """Return the value of an invocation with its nils filled in from an indeterminate completion.
+    What the steps of a transaction read stays unknown."""
+    if asked is None:
+        return None if value in ("timed-out", "timeout") else value  # old Jepsen tests put it there
+    if type(asked) is not list or type(value) is not list or len(asked) != len(value):
+        return asked
+    if _is_step(asked) and asked[0] in READING:
+        return asked
+    return [completed_by(one, other) for one, other in zip(asked, value, strict=True)]
 
 
 def is_transaction(value: Any) -> bool:

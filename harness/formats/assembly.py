@@ -6,18 +6,21 @@ answer is one to what was asked, reads that tell nothing, drained queues, and th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import HistoryError
-from harness.formats.answers import answer
-from harness.history import History, Op
+from harness.formats.answers import WRITING, answer, completed_by
+from harness.formats.layout import Layout, Parsed
+from harness.history import NEMESIS, History, Op
 from harness.history.operations import OpType
+from harness.history.truth import told_apart
 
 LOCKING: Final = ("acquire", "release")
+_TYPES: Final = ("invoke", "ok", "fail", "info")
 _WARNINGS_MAX: Final = 3  # that are told one by one
+_MAY_HAVE_BOOLS: Final = frozenset((bool, list, dict))
+Line = int | str  # a line number, or `file:line` where several files are merged
 
 
 class Assembly:
@@ -42,36 +45,49 @@ class Assembly:
         self._keyed = keyed
         self._invoked = invoked
         self._ops: list[Op | None] = []
-        self._open: dict[int | str, tuple[int, int]] = {}  # process: (line, position)
+        self._open: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
         self._drained: dict[int, list[Op]] = {}  # invocations, by the position of that of the drain
         self._fractions: dict[int, float] = {}  # times that are not whole, by position
         self._warnings: list[str] = []
+        self._notes: list[str] = []
+        self._nil_reads = 0
+        self._final: dict[int, Op] = {}  # invocations, by identity
+        self._without_value: dict[int, Line] = {}  # pending or indeterminate writes, by position
 
     def add(
         self,
-        line: int,
+        line: Line,
         kind: OpType,
         process: int | str,
         f: str | None,
         value: Any,
         time: float = 0,
         error: str | None = None,
+        *,
+        final: bool = False,
     ) -> None:
-        """Append an operation. `f`: None for that of the invocation, or a transaction. Raises
-        `HistoryError` if its process can't invoke or complete it."""
+        """Append an operation. `f`: None for that of the invocation, or a transaction. `final`:
+        the file marks it as a final read. Raises `HistoryError` if its process can't invoke or
+        complete it."""
+        if self._keyed and f == "cas" and type(value) is list and len(value) == 3:
+            value = [value[0], value[1:]]  # [key, old, new]
         if kind == "invoke" or not self._invoked:
             if process in self._open:
                 raise HistoryError(
-                    f"{self._path}:{line}: process {process} invokes {f or 'txn'} while its "
+                    f"{self._place(line)}: process {process} invokes {f or 'txn'} while its "
                     f"operation of line {self._open[process][0]} is still open"
                 )
             self._open[process] = line, len(self._ops)
-            self._append("invoke", process, f or "txn", value, time, None)
+            if f in WRITING and self._without_key(value) is None:
+                self._without_value[len(self._ops)] = line
+            invocation = self._append("invoke", process, f or "txn", value, time, None)
+            if final:
+                self._final[id(invocation)] = invocation
             if kind == "invoke":
                 return
         if process not in self._open:
             raise HistoryError(
-                f"{self._path}:{line}: process {process} completes {f or 'txn'}, "
+                f"{self._place(line)}: process {process} completes {f or 'txn'}, "
                 "which it never invoked"
             )
         began, at = self._open.pop(process)
@@ -79,7 +95,7 @@ class Assembly:
         assert asked is not None
         if f is not None and f != asked.f:
             raise HistoryError(
-                f"{self._path}:{line}: process {process} completes {f}, but at line {began} it "
+                f"{self._place(line)}: process {process} completes {f}, but at line {began} it "
                 f"invoked {asked.f}"
             )
         if asked.f == "drain":
@@ -87,18 +103,37 @@ class Assembly:
             return
         if kind == "ok":
             value = self._answered(line, asked, value)
-            inner = value[1] if self._keyed and type(value) is list and len(value) == 2 else value
-            if asked.f == "read" and inner is None and not self._nil_is_a_value:
+            is_nil = asked.f == "read" and self._without_key(value) is None
+            # A final read of nil found nothing, and dropping it would hide the loss of everything.
+            if is_nil and not self._nil_is_a_value and not final and id(asked) not in self._final:
                 self._ops[at] = None
+                self._nil_reads += 1
                 return
+        elif kind == "info" and asked.f != "read":
+            # Checkers use the invocation of an indeterminate operation. If the client chose the
+            # value only later, the completion alone has it.
+            asked.value = completed_by(asked.value, value)
+        if kind != "info" or self._without_key(asked.value) is not None:
+            self._without_value.pop(at, None)
+        if final:
+            self._final[id(asked)] = asked
         self._append(kind, process, asked.f, value, time, error)
 
-    def warn(self, line: int, why: str) -> None:
+    def note(self, text: str) -> None:
+        """Record how the file is interpreted."""
+        self._notes.append(f"{self._path}: {text}")
+
+    def warn(self, line: Line, why: str) -> None:
         """Note something that the user should know."""
-        self._warnings.append(f"{self._path}:{line}: {why}")
+        self._warnings.append(f"{self._place(line)}: {why}")
 
     def history(self) -> tuple[History, list[str]]:
         """Return the history of the operations that were added, and warnings."""
+        history, layout = self.parsed()
+        return history, layout.warnings
+
+    def parsed(self) -> Parsed:
+        """Return the history of the operations that were added, and what was found out."""
         if self._fractions:
             self._to_nanoseconds()
         ops = self._ops
@@ -112,13 +147,25 @@ class Assembly:
                 ordered = ordered and op.time >= last
                 last = op.time
         told = self._warnings[:_WARNINGS_MAX]
-        if not ordered:
-            told += gone_back(self._path, ops)
         if len(self._warnings) > _WARNINGS_MAX:
             told.append(
                 f"{self._path}: {len(self._warnings) - _WARNINGS_MAX} more warnings like these"
             )
-        return numbered(ops, ordered and last > 0), told
+        history = numbered(ops, ordered and last > 0)
+        layout = Layout(
+            warnings=told,
+            notes=[*dict.fromkeys(self._notes), *nil_reads_note(self._path, self._nil_reads)],
+            final_reads=frozenset(op.index for op in self._final.values()),
+        )
+        for line in list(self._without_value.values())[:1]:
+            layout.unproven = f"{self._place(line)}: a write that may have happened has no value"
+        return Parsed(history, layout)
+
+    def _place(self, line: Line) -> str:
+        return line if isinstance(line, str) else f"{self._path}:{line}"
+
+    def _without_key(self, value: Any) -> Any:
+        return value[1] if self._keyed and type(value) is list and len(value) == 2 else value
 
     def _append(
         self,
@@ -128,24 +175,26 @@ class Assembly:
         value: Any,
         time: float,
         error: str | None,
-    ) -> None:
+    ) -> Op:
         if type(time) is not int:
             self._fractions[len(self._ops)] = time
             time = 0
-        self._ops.append(Op(0, time, kind, process, f, value, error))
+        op = Op(0, time, kind, process, f, value, error)
+        self._ops.append(op)
+        return op
 
-    def _answered(self, line: int, asked: Op, value: Any) -> Any:
+    def _answered(self, line: Line, asked: Op, value: Any) -> Any:
         found = answer(asked.f, asked.value, value, keyed=self._keyed)
         if found.wrong is not None:
             raise HistoryError(
-                f"{self._path}:{line}: process {asked.process} got an answer to something else "
+                f"{self._place(line)}: process {asked.process} got an answer to something else "
                 f"than it asked: {found.wrong}"
             )
         if found.differs is not None:
             self.warn(line, f"{asked.f} was answered with {found.differs}, which counts")
         return found.value
 
-    def _drain(self, line: int, kind: OpType, at: int, value: Any, time: float) -> None:
+    def _drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
         """Put a `dequeue` for each element in the place of a `drain`, as Jepsen's checker of queues
         does. If other operations ran at the same time, the elements are taken by processes of their
         own, as nobody knows when each was taken."""
@@ -159,7 +208,7 @@ class Assembly:
             key, elements = value[:1], value[1]
         if kind == "info" or type(elements) is not list:
             raise HistoryError(
-                f"{self._path}:{line}: a drain needs the list of elements that it took: without it "
+                f"{self._place(line)}: a drain needs the list of elements that it took: without it "
                 "nobody knows what is left in the queue"
             )
         alone = at == len(self._ops) - 1
@@ -180,14 +229,11 @@ class Assembly:
                 op.time = round(self._fractions.get(at, op.time) * 10**9)
 
 
-def gone_back(path: Path, ops: Iterable[Op | None]) -> list[str]:
-    """Return a warning if times go back far, as where logs of several clients follow each other.
-    Those of Jepsen's threads differ by microseconds."""
-    times = [op.time for op in ops if op is not None]
-    back = max(earlier - later for earlier, later in pairwise(times))
-    if back * 10 <= max(times) - min(times):
-        return []
-    return [f"{path}: times go back, but the order of lines counts: sort the lines by time"]
+def nil_reads_note(path: Path, count: int) -> list[str]:
+    """Return the note that so many reads of nil are ignored; nothing if there are none."""
+    reads = "1 read of nil is" if count == 1 else f"{count} reads of nil are"
+    advice = "pass --nil-is-a-value if nil means that there was no value"
+    return [f"{path}: {reads} ignored, as in Knossos; {advice}"] if count else []
 
 
 def owned(f: str | None, value: Any, process: int | str, *, keyed: bool) -> Any:
@@ -211,3 +257,33 @@ def numbered(ops: list[Op | None], timed: bool, *, dropped: bool = True) -> Hist
             if not timed:
                 op.time = index
     return history
+
+
+def type_of(word: Any) -> OpType | None:
+    """Return the type of an operation, which may be in capitals; None for another word."""
+    if type(word) is str and word not in _TYPES:
+        word = word.strip().lstrip(":").lower()
+    return word if word in _TYPES else None
+
+
+def process_of(value: Any) -> int | str | None:
+    """Return a process: a number, also where it was saved as 3.0 or as text, or a name; None for
+    what is neither. The nemesis, and operations without a process, are `NEMESIS`."""
+    kind = type(value)
+    if kind is int:
+        return int(value)
+    if kind is float and value.is_integer():
+        return int(value)
+    if value is None:
+        return NEMESIS
+    if kind is not str:
+        return None
+    name = str(value).strip().removeprefix(":")
+    return int(name) if name.isdecimal() and len(name) < 19 else name
+
+
+def tell_apart(history: History) -> None:
+    """Tell true and false from 1 and 0 in the values of a history; events have no other values."""
+    for op in history:
+        if type(op.value) in _MAY_HAVE_BOOLS and op.process != NEMESIS:
+            op.value = told_apart(op.value)

@@ -19,6 +19,7 @@ from harness.history.truth import Truth, told_apart
 NIL: Final = ("", "null", "nil", "none", "\\n")
 _WORDS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}
 _NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?\Z")
+_BEFORE_FORMULA = re.compile(r';(?=[\s"\\]*[=+@-])')
 _json = msgspec.json.Decoder(float_hook=numbers.decimal)
 _encoder = msgspec.json.Encoder(decimal_format="number")
 
@@ -56,17 +57,21 @@ def _printed(text: str) -> Any:
 
 
 def write(value: Any) -> str:
-    """Return the cell of a value, from which `read` returns it again."""
+    """Return the cell of a value, from which `read` returns it again. A text that a spreadsheet
+    would evaluate as a formula is written as a JSON string, so that it begins with a quote."""
     if value is None:
         return ""
     if type(value) is str and _is_plain(value):
         return value
-    return _encoder.encode(value).decode()
+    # Where spreadsheets separate cells by semicolons, one within a value would begin a new cell.
+    return _BEFORE_FORMULA.sub(r"\\u003b", _encoder.encode(value).decode())
 
 
 def _is_plain(text: str) -> bool:
     """Return whether a text can stand in a cell as it is."""
     if not text.isprintable() or "##" in text:  # what a terminal or a CI system obeys is escaped
+        return False
+    if text.startswith(("=", "+", "-", "@")) or _BEFORE_FORMULA.search(text):
         return False
     try:
         return bool(read(text) == text)

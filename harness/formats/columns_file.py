@@ -22,14 +22,21 @@ import anycrc
 import msgspec
 
 from harness.errors import HistoryError
+from harness.formats.layout import Layout
 from harness.history.columns import DIFFERED, Columns, freeze
 from harness.history.truth import told_apart
 from harness.native import _core
 from harness.results import write_whole
 
-VERSION = 3
+VERSION = 4
 KEPT_BYTES = 2 << 30
-CODE = ("formats/*.py", "history/*.py", "checkers/files.py")  # below `harness/`
+# Below `harness/`.
+CODE = (
+    "formats/*.py",
+    "history/*.py",
+    "checkers/subject.py",
+    "checkers/evidence.py",
+)
 _CRC = anycrc.Model("CRC64-XZ")
 _NUMBERS = {
     "call": "q",
@@ -57,6 +64,7 @@ class _Stored(msgspec.Struct):
     names: list[str]
     values: list[Any]
     differed: int
+    layout: Layout
 
 
 def folder() -> Path:
@@ -86,8 +94,9 @@ def _code() -> str:
     return digest.hexdigest()
 
 
-def load(history: Path, how: list[Any]) -> Columns | None:
-    """Return the cached columns of a history made with the options `how`, or None."""
+def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
+    """Return the cached columns of a history made with the options `how`, and what its reader
+    reported, or None."""
     try:
         if not folder().is_dir() or not _is_ours(folder()):
             return None
@@ -115,10 +124,10 @@ def load(history: Path, how: list[Any]) -> Columns | None:
             columns.values[i] = freeze(told_apart(value))
     if stored.differed >= 0:
         columns.values[stored.differed] = DIFFERED
-    return columns
+    return columns, stored.layout
 
 
-def save(history: Path, how: list[Any], columns: Columns) -> None:
+def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> None:
     """Cache the columns of a history. Where the file can't be written nothing happens."""
     values: list[Any] = list(columns.values)
     if any("Decimal(" in repr(value) for value in values if type(value) not in (int, str)):
@@ -133,7 +142,7 @@ def save(history: Path, how: list[Any], columns: Columns) -> None:
             return
         checksum = _checksum(history)
         stored = _Stored(VERSION, checksum, [*how, _code()], len(columns), numbers,
-                         list(columns.keys), columns.names, values, differed)  # fmt: skip
+                         list(columns.keys), columns.names, values, differed, layout)  # fmt: skip
         body = msgspec.msgpack.encode(stored)
         write_whole(_file(checksum), _CRC.calc(body).to_bytes(8, "little") + body)
         _delete_oldest()

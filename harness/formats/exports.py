@@ -92,8 +92,8 @@ def write_table(events: Iterable[Shaped], *, keyed: bool) -> Iterator[str]:
             key, value = (value[:1], value[1]) if paired else ([None], value)
         if event.returned is not NOTHING:
             value = [value, event.returned]
-        writer.writerow([index, op.time, op.process, event.kind, event.f,
-                         *map(cells.write, (*key, value, op.error))])  # fmt: skip
+        texts = map(cells.write, (op.process, event.kind, event.f, *key, value, op.error))
+        writer.writerow([index, op.time, *texts])
         yield text.getvalue()
         text.seek(0)
         text.truncate()

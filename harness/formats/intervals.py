@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from harness.formats.assembly import Assembly
+from harness.formats.assembly import Assembly, Line
 from harness.history.operations import OpType
 
 
@@ -20,7 +20,7 @@ class Interval(NamedTuple):
     """An operation from `start` to `end`. `asked`, `value`: what it was given, and what counts in
     the end."""
 
-    line: int
+    line: Line
     process: int | str
     f: str
     asked: Any
@@ -29,6 +29,7 @@ class Interval(NamedTuple):
     end: float
     outcome: OpType = "ok"
     error: str | None = None
+    final: bool = False
 
 
 class _Event(NamedTuple):
@@ -67,7 +68,7 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
             if event.completes:
                 assembly.add(op.line, op.outcome, process, op.f, op.value, op.end, op.error)
             else:
-                assembly.add(op.line, "invoke", process, op.f, op.asked, op.start)
+                assembly.add(op.line, "invoke", process, op.f, op.asked, op.start, final=op.final)
 
 
 def _at_one_moment(events: list[_Event], ops: Sequence[Interval]) -> Iterator[_Event]:

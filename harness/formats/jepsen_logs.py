@@ -13,8 +13,8 @@ from typing import Any
 
 from harness.errors import HistoryError
 from harness.formats import edn
-from harness.formats.assembly import Assembly, owned
-from harness.formats.jepsen import Found, Reading, process_of, tell_apart, type_of
+from harness.formats.assembly import Assembly, owned, process_of, tell_apart, type_of
+from harness.formats.layout import Parsed, Reading
 from harness.formats.text import lines
 from harness.history import NEMESIS
 
@@ -27,9 +27,9 @@ _LOGGED = re.compile(r".*?\bjepsen\.[\w.-]+(?::| -)?\s+" + _OPERATION)
 _ETCD = re.compile(r"INFO\s+jepsen\.util - ")
 
 
-def read_printed(path: Path, how: Reading) -> Found:
-    """Read a history.txt; return its history with warnings. Raises `HistoryError`."""
-    assembly = how.assembly(path)
+def read_printed(path: Path, how: Reading) -> Parsed:
+    """Read a history.txt. Raises `HistoryError`."""
+    assembly = _assembly(path, how)
     error_goes_on = False
     for number, line in lines(path):
         match = _PRINTED.match(line)
@@ -43,9 +43,8 @@ def read_printed(path: Path, how: Reading) -> Found:
     return _finished(assembly)
 
 
-def read_logged(path: Path, how: Reading) -> Found:
-    """Read the operations in a jepsen.log; return its history with warnings. Raises
-    `HistoryError`."""
+def read_logged(path: Path, how: Reading) -> Parsed:
+    """Read the operations in a jepsen.log. Raises `HistoryError`."""
     assembly, found, any_line = None, False, False
     for number, line in lines(path):
         any_line = True
@@ -55,7 +54,7 @@ def read_logged(path: Path, how: Reading) -> Found:
         if assembly is None:
             if _ETCD.match(line):
                 how = how._replace(nil_is_a_value=True)
-            assembly = how.assembly(path)
+            assembly = _assembly(path, how)
         found = True
         _add(path, assembly, number, match, how)
     if not found and any_line:
@@ -63,13 +62,17 @@ def read_logged(path: Path, how: Reading) -> Found:
             f"{path}: expected lines like 'INFO jepsen.util - 3 :invoke :read nil', as Jepsen logs "
             "operations"
         )
-    return _finished(assembly or how.assembly(path))
+    return _finished(assembly or _assembly(path, how))
 
 
-def _finished(assembly: Assembly) -> Found:
-    history, warnings = assembly.history()
-    tell_apart(history)
-    return history, warnings
+def _assembly(path: Path, how: Reading) -> Assembly:
+    return Assembly(path, nil_is_a_value=how.nil_is_a_value, keyed=how.independent)
+
+
+def _finished(assembly: Assembly) -> Parsed:
+    parsed = assembly.parsed()
+    tell_apart(parsed.history)
+    return parsed
 
 
 def _add(path: Path, assembly: Assembly, number: int, match: re.Match[str], how: Reading) -> bool:
@@ -83,6 +86,7 @@ def _add(path: Path, assembly: Assembly, number: int, match: re.Match[str], how:
     if value == "timed-out":
         value, error = None, value
     f = f.removeprefix(":")
+    f = next((to for name, to in how.options.operations if name.lower() == f.lower()), f)
     value = owned(f, value, process, keyed=how.independent)
     assembly.add(number, kind, process, f, value, 0, error)
     return kind != "ok" and kind != "invoke"

@@ -20,7 +20,12 @@ import msgspec
 from typing_extensions import Buffer
 
 from harness.errors import HistoryError
-from harness.formats import transactions
+from harness.formats import names, transactions
+from harness.formats.assembly import nil_reads_note
+from harness.formats.events import SORTED
+from harness.formats.fields import JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
+from harness.formats.layout import FieldOptions, Layout, Source
+from harness.formats.records import describe
 from harness.formats.text import check_lines
 from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
@@ -61,6 +66,10 @@ class Scanned(Sequence[Pair], ABC):
         return self.pair(at)
 
     @abstractmethod
+    def layout(self, path: Path) -> Layout | None:
+        """Return how the file was interpreted; None if a field needs the reader of its format."""
+
+    @abstractmethod
     def pair(self, at: int) -> Pair:
         """Return an operation."""
 
@@ -87,6 +96,9 @@ class Sessions(Scanned):
 
     def __len__(self) -> int:
         return len(self._sessions)
+
+    def layout(self, path: Path) -> Layout:
+        return Layout(timed=False)
 
     def pair(self, at: int) -> Pair:
         return transactions.pair(*self._sessions.lines(at), 2 * at, self._zeros.__contains__)
@@ -115,6 +127,24 @@ class Events(Scanned):
 
     def __len__(self) -> int:
         return len(self.text)
+
+    def layout(self, path: Path) -> Layout | None:
+        found = self.text.fields
+        others = [name for name in found if name not in JEPSEN_FIELDS]
+        others = [name for name in others if not names.is_metadata(name)]
+        if not self or (others and self._fields is None):
+            return None
+        if any(names.recognize(name) or names.suggested_role(name) for name in others):
+            return None
+        events: dict[int, bytes] = {}
+        for at in range(min(len(self), SAMPLE_RECORDS // 2 if others else 1)):
+            call, ret, invoked, ended = self.text.operation(at)
+            events |= {call: invoked} if ended is None else {call: invoked, ret: ended}
+        records = [_any.decode(events[at]) for at in sorted(events)]
+        layout = Layout(notes=[f"{path}: {SORTED}"] if self.text.is_sorted else [])
+        layout.notes += nil_reads_note(path, self.text.nil_reads)
+        describe(FieldMap(Source(path, records, [], found, told_apart), FieldOptions()), layout)
+        return layout
 
     @cached_property
     def is_keyed(self) -> bool:  # type: ignore[override]

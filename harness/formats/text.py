@@ -20,7 +20,7 @@ def read_text(path: Path) -> str:
     """Return the text of a file in UTF-8. Raises `HistoryError`."""
     data = content(path)
     check_lines(path, data)
-    return _with_line_ends(decoded(path, data))
+    return with_line_ends(decoded(path, data))
 
 
 def decoded(path: Path, data: bytes) -> str:
@@ -56,12 +56,12 @@ def head(path: Path) -> str:
         return ""
     try:
         with opened(path) as file:
-            return _with_line_ends(file.read(HEAD).decode(errors="replace"))
+            return with_line_ends(file.read(HEAD).decode(errors="replace"))
     except Exception:  # the reader says why
         return ""
 
 
-def _with_line_ends(text: str) -> str:
+def with_line_ends(text: str) -> str:
     """Return a text with the line ends of Unix, if it has those of old Macs."""
     return text if "\n" in text else text.replace("\r", "\n")
 

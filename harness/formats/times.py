@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import math
 import re
 from datetime import UTC, datetime
@@ -9,6 +11,12 @@ from typing import Any
 
 _NAMED = re.compile(r"\s*(UTC|GMT)\Z")
 _FRACTION = re.compile(r"(:\d\d)[.,](\d+)")
+# Go prints a zone's name after its offset, and then a reading of the monotonic clock.
+_GO_SUFFIX = re.compile(r"(?<=[+-]\d{4}) [A-Z]+( m=\S+)?\Z")
+_DAYS = ("%Y/%m/%d", "%Y.%m.%d", "%Y-%m-%d", "%d.%m.%Y", "%d %b %Y", "%d %B %Y", "%d-%b-%Y",
+         "%d/%b/%Y", "%b %d %Y", "%B %d %Y", "%a %d %b %Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y",
+         "%m-%d-%Y")  # fmt: skip
+_DATE_AND_CLOCK = re.compile(r"(.+?)[ T:_-]+(\d\d?:\d\d(?::\d\d)?) ?([AaPp][Mm])? ?(Z|[+-][\d:]+)?")
 
 
 def time_of(value: Any) -> float | None:
@@ -32,12 +40,40 @@ def _date(text: str) -> int | None:
     """Return the nanoseconds of a date such as 2024-05-17 09:30:00.123456789+02:00; without a zone
     it is one of UTC."""
     fraction = _FRACTION.search(text)
-    whole = _NAMED.sub("+00:00", _FRACTION.sub(r"\1", text, count=1))
+    whole = _NAMED.sub("+00:00", _GO_SUFFIX.sub("", _FRACTION.sub(r"\1", text, count=1)))
     try:
         date = datetime.fromisoformat(whole)
     except ValueError:
-        return None
+        try:
+            date = datetime.fromisoformat(_in_iso_format(whole))
+        except ValueError:
+            return None
     if date.tzinfo is None:
         date = date.replace(tzinfo=UTC)
     digits = fraction.group(2)[:9].ljust(9, "0") if fraction else "0"
     return int(date.timestamp()) * 10**9 + int(digits)
+
+
+def _in_iso_format(text: str) -> str:
+    """Return a date and time such as 17 May 2024 9:30:00 PM in ISO 8601. Raises ValueError."""
+    match = _DATE_AND_CLOCK.fullmatch(" ".join(text.replace(",", " ").split()))
+    if match is None:
+        raise ValueError(text)
+    day, clock, half, zone = match.groups()
+    hour, _, rest = clock.partition(":")
+    if half is not None and not 1 <= int(hour) <= 12:
+        raise ValueError(text)
+    hours = int(hour) if half is None else int(hour) % 12 + 12 * (half.upper() == "PM")
+    return f"{_day(day)}T{hours:02}:{rest}{zone or ''}"
+
+
+@functools.lru_cache(maxsize=64)  # a history spans few days, and strptime is slow
+def _day(text: str) -> str:
+    """Return a day in ISO 8601. Raises ValueError unless the text can only mean one day:
+    17/05/2024 does, and 02/05/2024 does not."""
+    days = set()
+    for pattern in _DAYS:
+        with contextlib.suppress(ValueError):
+            days.add(datetime.strptime(text, pattern).date().isoformat())
+    (day,) = days
+    return day

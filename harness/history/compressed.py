@@ -14,12 +14,13 @@ from harness.errors import HistoryError
 from harness.inputs.files import MARKS, to_utf8
 
 SUFFIXES: Final = (".gz", ".zst")
+_MAGIC_NUMBERS: Final = {b"\x1f\x8b\x08": ".gz", b"\x28\xb5\x2f": ".zst"}
 DAMAGED: Final = (EOFError, zlib.error, zstandard.ZstdError, UnicodeError)
 
 
 def opened(path: Path) -> IO[bytes]:
-    """Open a file to read its text in UTF-8, without the compression that its name tells. Raises
-    OSError, or what `DAMAGED` lists, and so may reads."""
+    """Open a file to read its text in UTF-8, without the compression that its name or its first
+    bytes tell. Raises OSError, or what `DAMAGED` lists, and so may reads."""
     file = _decompressed(path)
     if not file.peek(3).startswith(MARKS):
         return file
@@ -28,13 +29,20 @@ def opened(path: Path) -> IO[bytes]:
 
 
 def _decompressed(path: Path) -> io.BufferedReader:
-    match path.suffix.lower():
+    match path.suffix.lower() if path.suffix.lower() in SUFFIXES else _by_magic_number(path):
         case ".gz":
             return cast(io.BufferedReader, gzip.open(path))
         case ".zst":
             return io.BufferedReader(io.BytesIO(_frames(path)))
         case _:
             return path.open("rb")
+
+
+def _by_magic_number(path: Path) -> str | None:
+    if not path.is_file():
+        return None  # a pipe can be read only once
+    with path.open("rb") as file:
+        return _MAGIC_NUMBERS.get(file.read(3))
 
 
 def _frames(path: Path) -> bytes:

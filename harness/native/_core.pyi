@@ -364,6 +364,15 @@ class Text:
     def names(self) -> list[str]:
         """The kinds of operations."""
     @property
+    def fields(self) -> list[str]:
+        """The names of the fields that the events of clients have."""
+    @property
+    def nil_reads(self) -> int:
+        """The number of reads that returned nil and were left out."""
+    @property
+    def is_sorted(self) -> bool:
+        """Whether the times contradicted the line order, so that the events were sorted."""
+    @property
     def is_timed(self) -> bool: ...
     @property
     def is_keyed(self) -> bool:

@@ -25,6 +25,8 @@ class EdnToJson {
         indices_(indices),
         out_(text.size() + text.size() / 4) {}
 
+  bool left_out_index = false;
+
   // `passed`: told how much of the text was read.
   template <typename Passed>
   std::optional<Written> lines(Passed passed) {
@@ -138,11 +140,13 @@ class EdnToJson {
   }
 
   // Pass `:index` and its number, if they come next.
-  const char* after_index(const char* at) const {
+  const char* after_index(const char* at) {
     constexpr std::string_view FIELD = ":index ";
     if (!std::string_view(at, end_).starts_with(FIELD)) return at;
     const char *begin = at + FIELD.size(), *end = after(begin, DIGIT);
-    return end != begin && ends_token(end) ? after_space(end) : at;
+    if (end == begin || !ends_token(end)) return at;
+    left_out_index = true;
+    return after_space(end);
   }
 
   // A set, or a value with a tag, which is ignored.

@@ -1,6 +1,7 @@
 // The operations in the text of a history: who invoked what, how it ended, and where their values
 // stand. Values are not read here: who asks reads those that it needs.
 #pragma once
+#include <algorithm>
 #include <string>
 #include <unordered_map>
 #include <utility>
@@ -36,30 +37,33 @@ class Operations {
   std::vector<Operation> all;      // of clients, in the order of their invocations
   std::vector<std::string> names;  // of kinds of operations
   bool timed = false;              // whether events have times
+  bool sorted = false;             // whether the times contradicted the line order
+  size_t nil_reads = 0;            // reads that returned nil and were left out
 
   // `passed`: told how much of the text was read. Throws `Unusual`.
   template <typename Passed>
   Operations(std::string_view text, Dialect dialect, Passed passed) : text_(text), how_(dialect) {
     all.reserve(text.size() / LINES_MIN);  // pages that are not used cost nothing
-    Json json(text_);
-    bool is_list = json.pass('[');
-    json.skip_space();
-    bool more = !json.is_done() && json.peek() != ']';
-    while (more) {
-      json.skip_space();
-      size_t line = json.position() - text_.data();
-      add(event(json), line);
+    for_each_event([&](const Event& event, size_t line) {
+      bool is_nemesis = is(event.process, "\"nemesis\"");
+      if (how_.own || !is_nemesis) pass_time(event);
+      if (!is_nemesis) note_fields(event);
+      if (!sorted) add(event, line);
       passed(line);
-      json.skip_space();
-      more = is_list ? json.pass(',') : !json.is_done();
-    }
-    if (is_list && !json.pass(']')) throw Unusual();
-    json.skip_space();
-    if (!json.is_done()) throw Unusual();
-    // Those of Jepsen's threads differ by microseconds; what goes back far needs a warning.
-    if (back_ > 0 && (how_.own || 10 * back_ > latest_ - earliest_)) throw Unusual();
-    timed = back_ == 0 && last_time_ > 0;
-    if (leaves_out_) leave_out();
+    });
+    if (sorted) add_by_time();
+    timed = last_time_ > 0;
+    if (nil_reads) leave_out();
+  }
+
+  // Return the names of the fields that the events of clients have.
+  std::vector<std::string> fields() const {
+    std::vector<std::string> found;
+    for (size_t i = 0; i < std::size(USUAL); i++)
+      if (usual_ >> i & 1) found.emplace_back(USUAL[i]);
+    for (std::string_view name : others_)
+      if (std::find(found.begin(), found.end(), name) == found.end()) found.emplace_back(name);
+    return found;
   }
 
  private:
@@ -68,7 +72,10 @@ class Operations {
     Type type = Type::none;
     std::string_view process, f, value = "null", node = "null", role;
     int64_t index = -1, time = 0;
+    unsigned usual = TYPE | PROCESS | F;  // which of the usual fields it has
   };
+  enum : unsigned { INDEX = 1, TIME = 2, TYPE = 4, PROCESS = 8, F = 16, VALUE = 32 };
+  static constexpr std::string_view USUAL[] = {"index", "time", "type", "process", "f", "value"};
   static constexpr size_t LINES_MIN = 100;  // bytes of two usual events
   static constexpr size_t KINDS_MAX = 100;  // which are looked for one by one
 
@@ -78,8 +85,66 @@ class Operations {
   std::vector<int32_t> by_number_;                           // of those whose name is short
   std::vector<int32_t> open_;                                // by process: its operation, or -1
   int64_t events_ = 0, last_index_ = -1;
-  int64_t last_time_ = 0, earliest_ = INT64_MAX, latest_ = 0, back_ = 0;  // of events
-  bool leaves_out_ = false;
+  int64_t last_time_ = 0;
+  bool lacks_a_time_ = false;
+  unsigned usual_ = 0;
+  std::vector<std::string_view> others_, others_of_event_;  // names of the other fields
+
+  template <typename Take>
+  void for_each_event(Take take) {
+    Json json(text_);
+    bool is_list = json.pass('[');
+    json.skip_space();
+    bool more = !json.is_done() && json.peek() != ']';
+    while (more) {
+      json.skip_space();
+      size_t line = json.position() - text_.data();
+      take(event(json), line);
+      json.skip_space();
+      more = is_list ? json.pass(',') : !json.is_done();
+    }
+    if (is_list && !json.pass(']')) throw Unusual();
+    json.skip_space();
+    if (!json.is_done()) throw Unusual();
+  }
+
+  // Start over, and add the events in the order of their times, as `harness.formats.events` does.
+  // The threads of older Jepsen tests often log events a few microseconds out of order.
+  void add_by_time() {
+    if (lacks_a_time_) throw Unusual();
+    struct Place {
+      int64_t time;
+      size_t line, run;  // run: counts the stretches of lines within which time does not go back
+    };
+    std::vector<Place> places;
+    size_t run = 0;
+    for_each_event([&](const Event& event, size_t line) {
+      if (is(event.process, "\"nemesis\"")) return;
+      run += !places.empty() && event.time < places.back().time;
+      places.push_back({event.time, line, run});
+    });
+    std::ranges::stable_sort(places, {}, &Place::time);
+    all.clear();
+    names.clear();
+    std::ranges::fill(open_, -1);
+    events_ = nil_reads = 0;
+    for (size_t i = 0; i < places.size(); i++) {
+      bool is_tie = i > 0 && places[i - 1].time == places[i].time;
+      if (is_tie && places[i - 1].run != places[i].run) throw Unusual();
+      Json json(text_.substr(places[i].line));
+      add(event(json), places[i].line);
+    }
+    last_time_ = places.back().time;
+  }
+
+  void note_fields(const Event& event) {
+    usual_ |= event.usual;
+    for (std::string_view name : others_of_event_) {
+      if (std::ranges::find(others_, name) != others_.end()) continue;
+      if (others_.size() == KINDS_MAX) throw Unusual();
+      others_.push_back(name);
+    }
+  }
 
   static int64_t number(std::string_view text) {
     int64_t found = 0;
@@ -91,14 +156,15 @@ class Operations {
     return found;
   }
 
-  static Event event(Json& json) {
+  Event event(Json& json) {
     Event found;
+    others_of_event_.clear();
     if (!json.pass('{')) throw Unusual();
     do {  // the usual fields are known by their text, which takes less than to find its end
       if (json.pass("\"index\":"))
-        found.index = number(json);
+        found.index = number(json), found.usual |= INDEX;
       else if (json.pass("\"time\":"))
-        found.time = number(json);
+        found.time = number(json), found.usual |= TIME;
       else if (json.pass("\"type\":"))
         found.type = type(json);
       else if (json.pass("\"process\":"))
@@ -106,7 +172,7 @@ class Operations {
       else if (json.pass("\"f\":"))
         found.f = json.value();
       else if (json.pass("\"value\":"))
-        found.value = json.value();
+        found.value = json.value(), found.usual |= VALUE;
       else
         read_field(json, found);
     } while (json.pass(','));
@@ -116,9 +182,11 @@ class Operations {
     return found;
   }
 
-  static void read_field(Json& json, Event& found) {
+  void read_field(Json& json, Event& found) {
     std::string_view field = json.string();
     if (!json.pass(':') || is(field, "returned")) throw Unusual();
+    others_of_event_.push_back(field);
+    if (is(field, "time")) found.usual |= TIME;
     if (is(field, "index") || is(field, "time")) {
       (is(field, "index") ? found.index : found.time) = number(json);
     } else if (is(field, "type")) {
@@ -183,25 +251,24 @@ class Operations {
     return static_cast<int32_t>(names.size()) - 1;
   }
 
-  void pass_time(int64_t time) {
-    if (last_time_ > time) back_ = std::max(back_, last_time_ - time);
-    earliest_ = std::min(earliest_, time);
-    latest_ = std::max(latest_, time);
-    last_time_ = time;
+  void pass_time(const Event& event) {
+    lacks_a_time_ |= !(event.usual & TIME);
+    sorted |= event.time < last_time_;
+    if (sorted && how_.own) throw Unusual();
+    last_time_ = event.time;
   }
 
   void add(const Event& event, size_t line) {
-    bool is_nemesis = is(event.process, "\"nemesis\"");
-    if (how_.own || !is_nemesis) pass_time(event.time);
     if (how_.own && event.index <= last_index_) throw Unusual();
     last_index_ = event.index;
-    if (is_nemesis) return;
+    if (is(event.process, "\"nemesis\"")) return;
     int64_t at = how_.own ? event.index : events_;
     events_++;
     int32_t process = process_of(event.process), f = kind_of(event.f);
     if (process == static_cast<int32_t>(open_.size())) open_.push_back(-1);
     if (event.type != Type::invoke) return end(process, f, event, at, line);
     if (open_[process] >= 0 || (!how_.own && is_special(names[f]))) throw Unusual();
+    if (how_.keyed && !how_.own && names[f] == "cas") pair(event.value);  // not [key, old, new]
     open_[process] = static_cast<int32_t>(all.size());
     Operation its{};
     its.asked = event.value;
@@ -232,7 +299,19 @@ class Operations {
       if (!how_.own) check_answer(its);
     } else if (event.type == Type::fail) {
       its.ended = Ended::fail;
+    } else if (names[its.f] != "read" && its.asked.find("null") != its.asked.npos) {
+      check_indeterminate(its);
     }
+  }
+
+  // The completion may supply a value that the invocation lacks, or a write may have no value.
+  void check_indeterminate(const Operation& its) const {
+    bool has_more = its.asked != its.answered && !is(its.answered, "null");
+    if (its.asked.starts_with("[["))
+      return has_more ? check_steps(its.asked, its.answered) : void();
+    constexpr std::string_view WRITES[] = {"write", "put",     "set",  "append",
+                                           "add",   "enqueue", "push", "insert"};
+    if (has_more || std::ranges::count(WRITES, names[its.f])) throw Unusual();
   }
 
   // --- answers, as `harness.formats.answers` compares them
@@ -248,7 +327,8 @@ class Operations {
       is_nothing = pair(its.answered).second == "null";
     }
     if (is_read && is_nothing && how_.drops_nil) {
-      its.left_out = leaves_out_ = true;
+      its.left_out = true;
+      nil_reads++;
       return;
     }
     if (is_read || its.asked == its.answered || is(its.asked, "null")) return;

@@ -76,8 +76,8 @@ bool has_steps(std::string_view value, bool grouped) {
          what == "\"write\"" || what == "\"delete\"" || what == "\"select\"";
 }
 
-// Whether a value is a list of two, of which the first is no list.
-bool may_be_keyed(std::string_view value) {
+// Whether a value is a list of two, of which the first is no list; of a cas, also [key, old, new].
+bool may_be_keyed(std::string_view value, bool is_cas) {
   Json json(value);
   if (!json.pass('[') || json.pass(']')) return false;
   json.skip_space();
@@ -85,6 +85,7 @@ bool may_be_keyed(std::string_view value) {
   json.value();
   if (!json.pass(',')) return false;
   json.value();
+  if (is_cas && json.pass(',')) json.value();
   return json.pass(']');
 }
 
@@ -94,7 +95,9 @@ class Text {
   Text(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
       : buffer_(data), text_(buffer_.text()), mapped_(mapped) {
     if (edn) {
-      auto lines = EdnToJson(text_, own).lines(passed());  // others' events are counted
+      EdnToJson translator(text_, own);  // others' events are counted
+      auto lines = translator.lines(passed());
+      left_out_index_ = translator.left_out_index;
       if (!lines) throw Unusual();
       json_ = std::move(*lines);
       text_ = json_.text();
@@ -106,6 +109,14 @@ class Text {
   size_t size() const { return operations_->all.size(); }
   const std::vector<std::string>& names() const { return operations_->names; }
 
+  std::vector<std::string> fields() const {
+    std::vector<std::string> found = operations_->fields();
+    if (left_out_index_ && std::ranges::find(found, "index") == found.end())
+      found.insert(found.begin(), "index");
+    return found;
+  }
+  size_t nil_reads() const { return operations_->nil_reads; }
+  bool is_sorted() const { return operations_->sorted; }
   bool is_timed() const { return operations_->timed; }
   bool has_transactions(bool grouped) const {
     for (const Operation& each : operations_->all)
@@ -114,7 +125,7 @@ class Text {
   }
   bool is_keyed() const {
     for (const Operation& each : operations_->all)
-      if (!may_be_keyed(each.asked)) return false;
+      if (!may_be_keyed(each.asked, operations_->names[each.f] == "cas")) return false;
     return true;
   }
 
@@ -147,7 +158,7 @@ class Text {
   Buffer buffer_;
   Written json_;  // of an EDN text
   std::string_view text_;
-  bool mapped_;
+  bool mapped_, left_out_index_ = false;
   std::unique_ptr<Operations> operations_;
 
   Passed passed() const { return {text_, mapped_}; }
@@ -307,6 +318,9 @@ void harness::bind_scanned(nb::module_& m) {
            "drops_nil"_a, "keyed"_a, "mapped"_a)
       .def("__len__", &Text::size)
       .def_prop_ro("names", &Text::names)
+      .def_prop_ro("fields", &Text::fields)
+      .def_prop_ro("nil_reads", &Text::nil_reads)
+      .def_prop_ro("is_sorted", &Text::is_sorted)
       .def_prop_ro("is_timed", &Text::is_timed)
       .def_prop_ro("is_keyed", &Text::is_keyed)
       .def("has_transactions", &Text::has_transactions, "grouped"_a)

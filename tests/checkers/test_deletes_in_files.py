@@ -34,5 +34,5 @@ def test_deletes_are_found_in_the_decoded_text(tmp_path: Path, name: str) -> Non
 
 def test_groups_are_detected_if_transactions_begin_with_a_delete(tmp_path: Path) -> None:
     path = tmp_path / "grouped.json"
-    path.write_text(jsonl((0, "ok", "txn", [7, [["delete", 1, None], ["w", 2, 1]]])))
+    path.write_text(jsonl((0, "ok", "txn", [7, [["delete", 1, None], ["w", 2, 1], ["r", 2, 1]]])))
     assert check_file(path, Reading(model="serializable")).verdict.valid is True

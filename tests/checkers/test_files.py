@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers import files
+from harness.checkers import subject
 
 STEPS = [["r", "x", None], ["w", "y", 1]]
 
@@ -23,4 +23,4 @@ STEPS = [["r", "x", None], ["w", "y", 1]]
     ],
 )
 def test_transactions_are_known_by_their_steps(value: Any, grouped: bool, steps: bool) -> None:
-    assert files._is_steps(value, grouped) is steps
+    assert subject._is_steps(value, grouped) is steps

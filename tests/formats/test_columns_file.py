@@ -7,18 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from harness.checkers import files as check
+from harness.checkers import subject
 from harness.checkers.files import Reading, check_file
 from harness.formats import columns_file
+from harness.formats.layout import Layout
 from harness.history import History, HistoryWriter, Op
-from harness.history.columns import DIFFERED, Columns, columns_of
+from harness.history.columns import DIFFERED, columns_of
 
 HOW = Reading(model="cas-register", independent=False)
 
 
 @pytest.fixture(autouse=True)
 def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(check, "KEPT_FROM", 1)
+    monkeypatch.setattr(subject, "KEPT_FROM", 1)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 
@@ -43,7 +44,7 @@ def refuse_to_read(monkeypatch: pytest.MonkeyPatch) -> None:
     def read(*args: object) -> None:
         raise AssertionError("the history was read")
 
-    monkeypatch.setattr("harness.formats.read_history", read)
+    monkeypatch.setattr("harness.formats.read_files", read)
 
 
 def valid(path: Path, **how: object) -> object:
@@ -120,11 +121,9 @@ def test_saved_columns_are_loaded_unchanged(tmp_path: Path) -> None:
         ("invoke", 0, "cas", ["k", [1, 2, 3]]), ("ok", 0, "cas", ["k", [1, 2, 3]]),
     ]))  # fmt: skip
     columns = columns_of(made.pairs(), independent=True, observe_differed=True)
-    columns_file.save(path, [True], columns)
-    loaded = columns_file.load(path, [True])
-    assert isinstance(loaded, Columns)
-    assert loaded == columns
-    assert DIFFERED in loaded.values
+    columns_file.save(path, [True], columns, Layout(keyed=True, notes=["sorted"]))
+    assert columns_file.load(path, [True]) == (columns, Layout(keyed=True, notes=["sorted"]))
+    assert DIFFERED in columns.values
     assert columns_file.load(path, [False]) is None
 
 

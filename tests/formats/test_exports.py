@@ -29,6 +29,7 @@ NUMBERS = st.sampled_from([None, 0, 1, 2, "1", "a b", True, 1.5, "NULL"])
 WRITTEN = NUMBERS.filter(lambda value: value is not None)
 KEYS = st.integers(0, 1)
 REGISTER = st.one_of(
+    st.tuples(st.just("read"), st.none(), st.none()),  # valid before the first write
     st.tuples(st.just("read"), st.none(), NUMBERS),
     WRITTEN.map(lambda value: ("write", value, value)),
     st.tuples(st.sampled_from(["cas", "cas-watch"]), NUMBERS, WRITTEN, NUMBERS).map(

@@ -124,7 +124,7 @@ def test_a_read_of_nil_of_a_key_is_left_out_too(tmp_path: Path) -> None:
                    "{:process 0 :type :invoke :f :read :value [7 nil]}"
                    "{:process 0 :type :ok :f :read :value [7 nil]}")  # fmt: skip
     check = ["check", "--model", "register", "--independent", str(path)]
-    assert run_command(check) == 0
+    assert run_command(check) == 2, "without that read, nothing was observed"
     assert run_command([*check, "--nil-is-a-value"]) == 1
 
 
@@ -142,11 +142,6 @@ def test_a_value_that_the_model_does_not_accept_is_wrong_usage(
     path = written(tmp_path, "a.edn", f"{{:process 0 :type :invoke :f :cas :value {value}}}")
     assert run_command(["check", "--model", "cas-register", str(path)]) == 254
     assert "not valid for model cas-register: " in capsys.readouterr().err
-
-
-def test_decreasing_times_are_replaced_by_positions(tmp_path: Path) -> None:
-    text = "{:process 0 :type :invoke :f :read :time 9}{:process 1 :type :invoke :f :read :time 3}"
-    assert [op.time for op in jepsen.read_edn(written(tmp_path, "a.edn", text))] == [0, 1]
 
 
 def test_processes_may_be_names_and_the_nemesis_is_left_out(tmp_path: Path) -> None:
@@ -214,11 +209,11 @@ def test_a_text_of_keys_and_values(tmp_path: Path, capsys: pytest.CaptureFixture
         ("a.edn", "[" * 20_000, "a.edn:1: not EDN: nested more than 200 deep"),
         ("a.edn", "{:type :invoke :process [1]}", r"a.edn:1: \[1\] is not a valid :process"),
         ("a.txt", '{:process 0, :type :okay, :f :put, :key "k", :value "x"}', "a.txt:1: expected"),
-        ("a.txt", '{:process [1], :type :ok, :f :put, :key "k", :value "x"}', "a.txt:1: expected"),
+        ("a.txt", '{:process [1], :type :ok, :f :put, :key "k", :value "x"}', "a.txt:1: .* valid"),
         ("a.json", '[{"type"', "a.json: not JSON"),
         ("a.log", "nothing", "expected lines like"),
         ("a.log", "INFO  jepsen.util - 0\t:invoke\t:write\t(", "a.log:1: '\\(' is not a value"),
-        ("a.txt", "{:process 0}", "a.txt:1: expected an operation with :process, :type"),
+        ("a.txt", "{:process 0}", "a.txt: the file has no field f"),
         ("a.jsonl", "x\n", "a.jsonl:1: not an operation"),
     ],
 )  # fmt: skip
@@ -296,21 +291,6 @@ def test_both_readers_of_edn_return_the_same_histories(monkeypatch: pytest.Monke
             monkeypatch.undo()
             quick += _core.edn_lines(path.read_bytes()) is not None
     assert quick > 3
-
-
-LINE = '{{"type": "{}", "process": {}, "f": "{}", "value": {}, "time": {}}}\n'
-WRITES = LINE.format("invoke", 0, "write", 1, 1_000) + LINE.format("ok", 0, "write", 1, 2_000)
-READS = LINE.format("invoke", 1, "read", "null", 3_000) + LINE.format("ok", 1, "read", 1, 9_000)
-
-
-@pytest.mark.parametrize("odd", ["", LINE.format("INVOKE", 2, "read", "null", 9_001)])
-def test_logs_of_clients_one_after_another_are_told(tmp_path: Path, odd: str) -> None:
-    def warned(text: str) -> bool:
-        return FORMATS["json"].read(written(tmp_path, "a.json", text), False, False)[1] != []
-
-    assert not warned(WRITES + READS + odd)
-    assert warned(READS + WRITES + odd)
-    assert not warned(WRITES + READS.replace("3000", "1950") + odd)  # by threads of one program
 
 
 COMMITTED = """{"type": "ok", "process": 0, "value": [["append", 1, 1]]}

@@ -100,7 +100,7 @@ def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("client,value,start,end\n", "no column f: its header must have one of f, op"),
+        ("client,value,start,end\n", "no column f: name it one of f, op"),
         ("op,value,start\nread,1,2\n", "no column end: "),
         ("session,txn,op,value\n", "no column key: "),
         ("time,type,op,value\n", "no column process: "),
@@ -149,7 +149,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         # A read has a result beside its argument; one that saw nil lost the write.
         (CLIENTS + "a,write,1,0,5\nb,read,x,8,9,,1\n", "register", 0),
         (CLIENTS + "a,write,1,0,5\nb,read,,8,9\n", "register", 1),
-        (CLIENTS + "b,read,None,0,1\na,write,1,2,5\n", "register", 0),
+        (CLIENTS + "b,read,None,0,1\na,write,1,2,5\nb,read,1,6,7\n", "register", 0),
         # The owner of a lock is the client.
         (CLIENTS + "a,acquire,,0,5\nb,acquire,,8,9\n", "reentrant-lock", 1),
         (CLIENTS + "a,acquire,,0,5\na,acquire,,8,9\n", "reentrant-lock", 0),
@@ -157,7 +157,7 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         # Numbers of rows are no operations; a unit is that of all times.
         ("op_id,client,op,value,start_ms,end\n7,a,write,1,0,5\n8,b,read,1,6,7\n", "register", 0),
         ("op_id,client,op,value,start,end_ms\n7,a,write,1,0,5\n8,b,read,,6,7\n", "register", 1),
-        ("event_time,client,event,op,value\n1,a,invoke,read,\n2,a,ok,read,\n", "register", 0),
+        ("event_time,client,event,op,value\n1,a,invoke,read,\n2,a,ok,read,1\n", "register", 1),
         # Steps without sessions, without an end, and rolled back with success.
         ("txn,op,key,value\n1,w,x,1\n1,w,y,1\n2,r,x,1\n2,r,y,\n", "read-atomic", 1),
         (SESSIONS + "1,1,w,x,1\n1,2,r,x,\n1,2,commit\n", "strong-session-serializable", 0),
@@ -184,10 +184,10 @@ EVENTS_ALONE = "time,client,type,op,value\n"
         (" client | op    | value | start | end \n--------+-------+-------+-------+-----\n"
          " a      | write | 1     | 0     | 5\n b      | read  | 2     | 8     | 9\n(2 rows)\n",
          "register", 1),
-        ("| client | op | value | start | end |\n|---|:--|---|---|--:|\n| a | read | | 0 | 5 |\n",
-         "register", 0),
-        ("op,value,start,end\nread,,2024-05-17 09:30:00 UTC,2024-05-17 11:30:00.5+02\n",
-         "register", 0),
+        ("| client | op | value | start | end |\n|---|:--|---|---|--:|\n| a | read | 1 | 0 | 5 |\n",
+         "register", 1),
+        ("op,value,start,end\nread,1,2024-05-17 09:30:00 UTC,2024-05-17 11:30:00.5+02\n",
+         "register", 1),
     ],
 )  # fmt: skip
 def test_a_table_is_read_as_its_writer_meant_it(

@@ -6,16 +6,19 @@ import time
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
-import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.cli import run_command
 from harness.errors import HistoryError
-from harness.formats import cells, edn, jepsen
+from harness.formats import cells, edn
 from harness.formats.answers import answer
+from harness.formats.layout import Reading, Source
+from harness.formats.ordinary import read_ordinary
+from harness.formats.records import read_records
 from harness.history.truth import Truth, told_apart
 from harness.models.set import Set
 
@@ -213,15 +216,14 @@ def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: b
 def test_both_ways_through_a_file_compare_alike(asked: Any, value: Any) -> None:
     ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},
            {"type": "ok", "process": 0, "f": "txn", "value": value}]  # fmt: skip
-    lines = b"\n".join(map(msgspec.json.encode, ops))
-    quick = jepsen._quick(
-        Path("a.json"), lambda: jepsen._lines.decode_lines(lines), jepsen.Reading()
-    )
-    try:
-        found = jepsen._assemble(Path("a.json"), enumerate(ops, 1), jepsen.Reading())
-    except HistoryError:
-        found = None
-    assert quick is None or quick == found
+    source = Source(Path("a.json"), ops, [1, 2], list(ops[0]))
+    quick = read_ordinary(source, Reading())
+    with mock.patch("harness.formats.records.read_ordinary", return_value=None):
+        try:
+            found = read_records([source], Reading()).history
+        except HistoryError:
+            found = None
+    assert quick is None or quick.history == found
 
 
 def test_another_written_value_counts_and_is_told() -> None:

@@ -234,3 +234,10 @@ def _step(rng: random.Random, keys: range, values: Iterator[int], *, selects: bo
     low = rng.choice((None, None, 1, 3))
     where = {"keys": [rng.choice((None, 0, 1)), None], "values": [low, rng.choice((None, 4))]}
     return ["select", {name: its for name, its in where.items() if rng.random() < 0.7}, None]
+
+
+def has_evidence(ops: list[Op]) -> bool:
+    """Return whether a history writes a value and completes a read, as a checked file must."""
+    steps = [step for op in ops if op.type == "ok" for step in op.value]
+    writes = any(what == "w" and value is not None for what, _, value in steps)
+    return writes and any(what in ("r", "select") for what, _, _ in steps)

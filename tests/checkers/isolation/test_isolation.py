@@ -431,7 +431,7 @@ def test_check_judges_an_isolation_level(
     assert run_command([*command, "serializable"]) == 0
     assert "4 transactions satisfy serializable" in capsys.readouterr().out
     assert run_command([*command, "register"]) == 254
-    assert "the format has no real-time order" in capsys.readouterr().err
+    assert "the file has no real-time order" in capsys.readouterr().err
 
 
 def test_writes_that_ended_in_another_order_than_they_took_effect() -> None:

@@ -274,6 +274,8 @@ def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixt
     path = tmp_path / f"a.{suffix}"
     for seed in range(40):
         ops = rows.generate(random.Random(seed), selects=True)
+        if not rows.has_evidence(ops):
+            continue
         value = [{"type": op.type, "process": op.process, "f": "txn", "value": op.value}
                  for op in ops]  # fmt: skip
         text = "\n".join(map(json.dumps, value))
@@ -299,7 +301,7 @@ def test_repeated_values_are_explained_by_an_order(tmp_path: Path) -> None:
                  for op in made]  # fmt: skip
         path.write_text("\n".join(map(json.dumps, value)))
         txns = rows.transactions(made)
-        if any(t.known for t in txns):
+        if rows.has_evidence(made):
             code = run_command(["check", str(path), "--model", "strict-serializable"])
             codes[rows.holds(txns, "strict-serializable"), code] += 1
     assert {*codes} == {(True, 0), (False, 1)}, codes

@@ -1,0 +1,75 @@
+"""Whether a history file holds enough for a verdict: values in its writes, and an observation.
+
+A history without observations satisfies every model. That usually means that the values are in a
+field which the reader ignored, so it must not be called valid.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from harness.formats.answers import WRITING, is_transaction
+from harness.formats.names import READS
+from harness.history.operations import Pair
+
+
+def write_without_value(pairs: Iterable[Pair], *, keyed: bool) -> Pair | None:
+    """Return the first write if no write has a value; else None."""
+    first = None
+    for pair in pairs:
+        for value in () if pair.type == "fail" else _written(pair, keyed):
+            if value is not None:
+                return None
+            first = first or pair
+    return first
+
+
+def has_observation(pairs: Iterable[Pair], *, keyed: bool, nil_counts: bool) -> bool:
+    """Return whether some completed operation could have revealed a violation. A read of nil looks
+    like a missing value. It counts only in a transaction, beside a delete, or if `nil_counts`."""
+    read_nil, wrote_nil = False, nil_counts
+    for pair in pairs:
+        if pair.type != "ok":
+            continue
+        f, value = pair.invoke.f.lower(), without_key(pair.value, keyed=keyed)
+        if _is_steps(value):
+            if any(step[0] in READS or step[0] == "select" for step in value):
+                return True
+        elif f in READS:
+            if value is not None:
+                return True
+            read_nil = True
+        elif f in WRITING and f != "cas":
+            asked = without_key(pair.invoke.value, keyed=keyed)
+            if type(value) is list and asked is not None and value != asked:
+                return True  # it has a result
+            wrote_nil = wrote_nil or value is None
+        elif f != "broadcast" and (value or not f.startswith("txn")):
+            return True
+        if read_nil and wrote_nil:
+            return True
+    return False
+
+
+def _written(pair: Pair, keyed: bool) -> Iterator[Any]:
+    value = without_key(pair.value, keyed=keyed)
+    if _is_steps(value):
+        yield from (step[2] for step in value if step[0] in ("w", "write", "append"))
+    elif pair.invoke.f.lower() in WRITING:
+        yield value
+
+
+def _is_steps(value: Any) -> bool:
+    return (
+        type(value) is list
+        and bool(value)
+        and all(type(s) is list and len(s) == 3 and type(s[0]) is str for s in value)
+        and (is_transaction(value) or any(step[0] in ("delete", "select") for step in value))
+    )
+
+
+def without_key(value: Any, *, keyed: bool) -> Any:
+    """Return a value without its key."""
+    is_pair = keyed and type(value) is list and len(value) == 2 and type(value[0]) is not list
+    return value[1] if is_pair else value

@@ -1,0 +1,55 @@
+"""Translates the usual synonyms of reads and writes, such as SET and GET, for a model.
+
+This cannot happen while a file is read, because `set` and `get` are also the operations of a hash,
+and `put` and `get` those of a text.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from harness.formats.answers import is_transaction
+from harness.history import NEMESIS, History
+
+DELETES: Final = frozenset({"del", "delete"})  # become a write of nil
+_REGISTER: Final = {
+    **dict.fromkeys(("read", "get", "r"), "read"),
+    **dict.fromkeys(("write", "set", "put", "w", *DELETES), "write"),
+    "cas": "cas",
+    "append": "append",
+}
+_TEXT: Final = {
+    name: {"read": "get", "write": "put"}.get(to, to)
+    for name, to in _REGISTER.items()
+    if to != "cas"
+}
+_OF_TEXT: Final = frozenset({"put", "get", "append"})
+
+
+def translations(names: Collection[str], model: str, *, has_lists: bool) -> Mapping[str, str]:
+    """Return the new name of each operation that a model knows by another name.
+
+    Args:
+        model: `register`, for all models of reads and writes, `text`, or `all`.
+        has_lists: Whether an operation named `set` has a list as its value, as in a hash.
+    """
+    if model == "all":
+        lower = {name.lower() for name in names}
+        if not lower <= _REGISTER.keys() or has_lists:
+            return {}
+        is_text = "get" in lower and (lower <= _OF_TEXT or "append" in lower)
+        model = "text" if is_text else "register"
+    known = {"register": _REGISTER, "text": _TEXT}.get(model, {})
+    return {name: to for name in names if (to := known.get(name.lower(), name)) != name}
+
+
+def translate(history: History, new_names: Mapping[str, str], *, keyed: bool) -> None:
+    """Rename the operations of a history in place."""
+    for op in history:
+        if op.f in new_names and op.process != NEMESIS and not is_transaction(op.value):
+            if op.f.lower() in DELETES:  # its result is only the number of deleted keys
+                has_key = keyed and op.value is not None
+                key = op.value[0] if type(op.value) is list and op.value else op.value
+                op.value = [key, None] if has_key else None
+            op.f = new_names[op.f]

@@ -1,0 +1,53 @@
+"""The options that map the fields, operations and outcomes of a history file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+import click
+
+from harness.formats.fields import role_named, shown_role
+from harness.formats.layout import FieldOptions
+from harness.formats.names import IGNORE, ROLES
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+_ROLES: Final = ", ".join(map(shown_role, (*ROLES, IGNORE)))
+_OUTCOMES: Final = ("ok", "fail", "info", "invoke")
+
+
+def _pairs(
+    context: click.Context, option: click.Parameter, given: Sequence[str]
+) -> tuple[tuple[str, str], ...]:
+    pairs = []
+    for text in given:
+        name, _, meaning = (part.strip() for part in text.rpartition("="))
+        if not name or not meaning:
+            raise click.BadParameter(f"expected {option.metavar}, not {text!r}")
+        if option.name == "fields" and not role_named(meaning) and not role_named(name):
+            raise click.BadParameter(f"{meaning!r} is not a role: use one of {_ROLES}")
+        if option.name == "outcomes" and meaning not in _OUTCOMES:
+            raise click.BadParameter(f"{meaning!r} is not one of {', '.join(_OUTCOMES)}")
+        pairs.append((name, meaning))
+    return tuple(pairs)
+
+
+def mapping_options(command: _Command) -> _Command:
+    """Add --field, --operation and --outcome to a command; `field_options` collects them."""
+    for flag, name, metavar, about in (
+        ("--outcome", "outcomes", "WORD=OUTCOME",
+         "Read a status or event type of the file as ok, fail, info or invoke, such as 200=ok."),
+        ("--operation", "operations", "WORD=OPERATION",
+         "Read an operation of the file as one of the model, such as fetch=read."),
+        ("--field", "fields", "NAME=ROLE",
+         f"Give a column or field of the file a role, such as account=key. Roles: {_ROLES}."),
+    ):  # fmt: skip
+        add = click.option(flag, name, metavar=metavar, multiple=True, callback=_pairs,
+                           help=f"{about} Can be repeated.")  # fmt: skip
+        command = add(command)
+    return command
+
+
+def field_options(given: dict[str, Any]) -> FieldOptions:
+    """Remove the three options from the arguments of a command, and return them."""
+    return FieldOptions(given.pop("fields"), given.pop("operations"), given.pop("outcomes"))

@@ -1,0 +1,100 @@
+"""Translates the operations.json of etcd's robustness tests to reads and writes of keys.
+
+The models know values but not etcd's revisions, conditions or leases. The translation therefore
+drops observations that depend on those, which cannot cause a false positive, and reports them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from harness.errors import HistoryError
+from harness.formats.layout import Record, Source
+
+_WITHOUT_EFFECT: Final = ("leaseGrant", "leaseRevoke", "defragment", "compact")
+
+
+def translate(source: Source) -> None:
+    """Replace the records of a source if they are etcd's. Raises `HistoryError`."""
+    request = source.records[0].get("Input") if source.records else None
+    if type(request) is not dict or "Type" not in request or request.keys().isdisjoint(
+        ("Txn", "Range")
+    ):  # fmt: skip
+        return
+    translator = _Translator()
+    found = []
+    for line, record in zip(source.lines, source.records, strict=True):
+        try:
+            found += [(line, each) for each in translator.records(record)]
+        except (LookupError, TypeError, AttributeError, ValueError) as e:
+            raise HistoryError(f"{source.path}:{line}: not an operation of etcd: {e!r}") from e
+    source.lines = [line for line, _ in found]
+    source.records = [record for _, record in found]
+    source.notes.append("etcd's requests are read as transactions; revisions are not checked")
+    if translator.unchecked:
+        source.warnings.append(f"not checked: {', '.join(sorted(translator.unchecked))}")
+    if "leases" in translator.unchecked:  # a key may vanish with its lease, at any time
+        for record in source.records:
+            record["steps"] = [s for s in record["steps"] if s[0] != "r" or s[2] is not None]
+
+
+class _Translator:
+    def __init__(self) -> None:
+        self.unchecked: set[str] = set()
+
+    def records(self, record: Record) -> Iterator[Record]:
+        """Yield the transactions that an operation amounts to."""
+        request, response = record["Input"], record.get("Output") or {}
+        error = response.get("Error") or response.get("ClientError") or response.get("Err")
+        known = not error and bool(response.get("Txn") or response.get("Range"))
+        branches = []
+        if request["Type"] == "txn":
+            txn, reply = request["Txn"], response["Txn"] if known else {}
+            if txn.get("Conditions"):
+                self.unchecked.add("the conditions of transactions")
+            taken = ["OperationsOnFailure" if reply.get("Failure") else "OperationsOnSuccess"]
+            if not known and txn.get("Conditions"):
+                taken.append("OperationsOnFailure")  # either branch may have run
+            for operations in (txn.get(name) or [] for name in taken):
+                results = (reply.get("Results") or []) if known else [None] * len(operations)
+                pairs = zip(operations, results, strict=True)
+                branches.append([step for pair in pairs for step in self._steps(*pair)])
+        elif request["Type"] == "range" and request["Range"].get("Revision"):
+            self.unchecked.add("reads of past revisions")
+        elif request["Type"] == "range":
+            branches.append(self._reads(request["Range"], response["Range"] if known else None))
+        elif request["Type"] not in _WITHOUT_EFFECT:
+            raise ValueError(f"unknown request type {request['Type']}")
+        elif request["Type"].startswith("lease"):
+            self.unchecked.add("leases")
+        for steps in filter(None, branches):
+            yield {"ClientId": record["ClientId"], "Call": record["Call"], "steps": steps,
+                   "Return": record.get("Return") if known else None}  # fmt: skip
+
+    def _steps(self, operation: Record, result: Record | None) -> list[list[Any]]:
+        kind = operation["Type"].removesuffix("-operation")
+        details = operation.get(kind.capitalize()) or operation
+        if kind == "range":
+            return self._reads(details, result)
+        if kind == "delete":
+            return [["delete", details["Key"], None]]
+        if kind != "put":
+            raise ValueError(f"unknown operation type {kind}")
+        if details.get("LeaseID"):
+            self.unchecked.add("leases")
+        return [["w", details["Key"], _value(details["Value"])]]
+
+    def _reads(self, request: Record, result: Record | None) -> list[list[Any]]:
+        if result is None:
+            return []
+        steps = [["r", kv["Key"], _value(kv["Value"])] for kv in result.get("KVs") or []]
+        if request.get("End") or request.get("WithPrefix"):
+            self.unchecked.add("keys that are missing from a range")
+            return steps
+        return steps or [["r", request["Start" if "Start" in request else "Key"], None]]
+
+
+def _value(value: Record) -> str:
+    """Return a value, of which etcd's tests record only a hash if it is long."""
+    return f"hash {value['Hash']}" if value.get("Hash") else str(value.get("Value", ""))

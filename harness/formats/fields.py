@@ -1,0 +1,322 @@
+"""Decides which field of a table, or of a JSON or EDN file, has which role.
+
+A field has the role that the user gave it, or else the role of its name. Names are not enough:
+`type` may hold `invoke` or `read`, and `return` a time or a value. So a role that follows from a
+name is checked against the contents. `suspects` examines the fields that are left over.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import islice
+from typing import Any, Final
+
+from harness.errors import HistoryError
+from harness.formats import names
+from harness.formats.answers import is_transaction
+from harness.formats.layout import FieldOptions, Record, Source
+from harness.formats.names import IGNORE, ROLES, word_of
+from harness.formats.times import time_of
+from harness.history.operations import NEMESIS
+
+SAMPLE_RECORDS: Final = 4000  # whose contents decide a role
+JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
+_ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
+_EVENT_TYPES: Final = names.INVOCATIONS | names.COMPLETIONS | {"ok", "fail", "info"}
+
+
+class FieldMap:
+    """The roles of the fields of one file. The constructor raises `HistoryError`.
+
+    Attributes:
+        roles: For each role that is present, the names of its fields.
+        operations: The user's operation names, by the word in the file.
+        outcomes: The user's outcomes and event types, by the word in the file.
+        ignored_by_user: The fields that have the role `ignore`.
+    """
+
+    def __init__(self, source: Source, options: FieldOptions) -> None:
+        self.source = source
+        self.operations = {**source.operations, **{word_of(a): b for a, b in options.operations}}
+        self.outcomes = {word_of(word): outcome for word, outcome in options.outcomes}
+        self.roles: dict[str, tuple[str, ...]] = {}
+        for name, role in dict(self._resolve(*pair) for pair in options.fields).items():
+            self.roles[role] = (*self.roles.get(role, ()), name)
+        self._given = set(self.roles)
+        self._assign_by_name()
+        self.ignored_by_user = self.roles.pop(IGNORE, ())
+        self._check_times()
+        self._check_type()
+        self._check_lists_and_results()
+        if self.has_events:
+            self._check_event_fields()
+        elif "end" in self.roles:
+            self._drop("duration")
+        if "start" in self.roles:
+            self._drop("time")
+        else:
+            self._drop("duration")
+
+    # --- the result
+
+    @property
+    def has_events(self) -> bool:
+        """Whether a record is an invocation or a completion, rather than a whole operation."""
+        return "type" in self.roles
+
+    @cached_property
+    def timed(self) -> bool:
+        """Whether the file says when operations began and ended."""
+        if not self.has_events:
+            return "start" in self.roles
+        types = map(self.event_type, self.source.records)
+        return not self.source.records or "invoke" in types
+
+    @cached_property
+    def keyed(self) -> bool:
+        """Whether values become [key, value]."""
+        return "key" in self.roles and "transaction" not in self.roles
+
+    @property
+    def is_jepsen(self) -> bool:
+        """Whether only Jepsen's own fields are used, each in its usual role."""
+        if self.source.is_table or self.operations or self.outcomes or not self.has_events:
+            return False
+        return all(role in JEPSEN_FIELDS and its == (role,) for role, its in self.roles.items())
+
+    @property
+    def ignored(self) -> list[str]:
+        used = {name for its in self.roles.values() for name in its}
+        return [name for name in self.source.names if name not in used]
+
+    @property
+    def unrecognized(self) -> list[str]:
+        """The ignored fields that the user did not exclude and that are not known metadata."""
+        return [
+            name
+            for name in self.ignored
+            if name not in self.ignored_by_user
+            and not names.is_metadata(name)
+            and getattr(names.recognize(name), "role", None) not in ("duration", "final")
+        ]
+
+    @cached_property
+    def units(self) -> dict[str, int]:
+        """The nanoseconds of the unit of each time. Of `start_ms` and `end`, both are in ms."""
+        stated = {r: names.unit_of(self.roles[r][0]) for r in names.TIMES if r in self.roles}
+        units = {role: unit for role, unit in stated.items() if unit is not None}
+        return dict.fromkeys(names.TIMES, next(iter(units.values()))) | units if units else {}
+
+    def summary(self) -> str:
+        """Return the line that lists the fields that are used and those that are ignored."""
+        role_of = {name: role for role, its in self.roles.items() for name in its}
+        used = [
+            name if name.lower() == role_of[name] else f"{name} ({shown_role(role_of[name])})"
+            for name in self.source.names
+            if name in role_of
+        ]
+        return f"fields used: {', '.join(used)}; ignored: {', '.join(self.ignored) or 'none'}"
+
+    def require_roles(self) -> None:
+        """Raise `HistoryError` if a role that this shape of file needs has no field."""
+        roles = self.roles
+        alone = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
+        # Jepsen's histories have Elle's defaults for a missing :f or :process.
+        lenient = self.has_events and not self.source.is_table
+        transactions = "steps" in roles or any(map(is_transaction, self.sample("value")))
+        for role, needed in (
+            ("type", roles.get("f") == ("f",) and not self.source.is_table and alone),
+            ("f", not transactions and not (lenient and not self.unrecognized)),
+            ("process", alone and not lenient),
+            ("end", "start" in roles and "duration" not in roles),
+            ("start", "end" in roles),
+            ("key", "transaction" in roles),
+        ):
+            if needed and role not in roles:
+                raise self._missing(role)
+        if self.has_events and "transaction" in roles:
+            raise HistoryError(
+                f"{self.source.path}: a row can't be both an event and a step of a transaction: "
+                f"use the columns start and end instead of {roles['type'][0]}, or pass "
+                f"--field {roles['transaction'][0]}={IGNORE}"
+            )
+
+    # --- contents
+
+    def read(self, record: Record, role: str) -> Any:
+        """Return the value of a role in a record. If several fields have the role, return the one
+        value that is not nil, or the list of those. Raises ValueError."""
+        its = self.roles.get(role)
+        if its is None:
+            return None
+        if len(its) == 1:
+            return self.value(record, its[0])
+        parts = [part for name in its if (part := self.value(record, name)) is not None]
+        if len(parts) < 2:
+            return parts[0] if parts else None
+        return "/".join(map(str, parts)) if role in ("key", "process", "transaction") else parts
+
+    def value(self, record: Record, name: str) -> Any:
+        """Return the value of a field. Raises ValueError."""
+        contents = record.get(name)
+        return None if contents is None else self.source.parse(contents)
+
+    def event_type(self, record: Record) -> str:
+        """Return `invoke`, `ok`, `fail`, `info`, or the word in the file if it is none of those."""
+        word = word_of(record.get(self.roles["type"][0]))
+        if word in self.outcomes:
+            return self.outcomes[word]
+        return "invoke" if word in names.INVOCATIONS else names.OUTCOMES.get(word, word)
+
+    def sample(self, role: str) -> Iterator[Any]:
+        """Yield the values of a role in the first records, without nil and malformed values."""
+        for record in islice(self.source.records, SAMPLE_RECORDS if role in self.roles else 0):
+            value = self.lenient(record, role)
+            if value is not None:
+                yield value
+
+    def lenient(self, record: Record, role: str) -> Any:
+        """Return the value of a role, or nil if it is malformed; the reader reports that later."""
+        try:
+            return self.read(record, role)
+        except ValueError:
+            return None
+
+    # --- assigning roles
+
+    def _resolve(self, name: str, role: str) -> tuple[str, str]:
+        """Return the field and the role of a --field option, given in either order."""
+        known = {its.lower(): its for its in self.source.names} | {n: n for n in self.source.names}
+        for left, right in ((name, role), (role, name)):
+            field = known.get(left) or known.get(left.lower())
+            if field is not None and role_named(right):
+                return field, role_named(right) or right
+        close = difflib.get_close_matches(name, self.source.names, 1)
+        raise HistoryError(
+            f"{self.source.path}: --field {name}={role}: the file has no field {name}"
+            + (f"; did you mean {close[0]}?" if close else "")
+            + f" Its fields are {', '.join(self.source.names)}"
+        )
+
+    def _assign_by_name(self) -> None:
+        taken = {name for its in self.roles.values() for name in its}
+        found = [(names.recognize(name), name) for name in self.source.names if name not in taken]
+        # In Jepsen's formats the exact name comes first: `f` rather than `F` or `op`.
+        ranked = sorted(
+            ((known, name) for known, name in found if known),
+            key=lambda each: (each[0].rank, each[1] != each[0].role),
+        )
+        for known, name in ranked:
+            self.roles.setdefault(known.role, (name,))
+
+    def _is_guessed(self, role: str) -> bool:
+        return role in self.roles and role not in self._given
+
+    def _drop(self, *roles: str) -> None:
+        for role in filter(self._is_guessed, roles):
+            del self.roles[role]
+
+    def _move(self, role: str, to: str) -> None:
+        self.roles.setdefault(to, self.roles.pop(role))
+
+    def _check_times(self) -> None:
+        """`call` may hold the operation, and `return` or `response` its result."""
+        for role, words, other in (
+            ("start", ("call", "invoke", "invocation"), "f"),
+            ("end", ("return", "ret", "response"), "result"),
+        ):
+            if self._is_guessed(role) and self.roles[role][0].lower() in words:
+                are_times = all(time_of(value) is not None for value in self.sample(role))
+                if not are_times or "start" not in self.roles:
+                    self._move(role, other)
+
+    def _check_type(self) -> None:
+        """`type` may hold the event type, the operation, or the outcome of a whole operation."""
+        if not self._is_guessed("type") or not self.source.records:
+            return
+        types = {self.event_type(r) for r in islice(self.source.records, SAMPLE_RECORDS)}
+        if types.isdisjoint(_EVENT_TYPES):
+            if "f" not in self.roles:
+                self._move("type", "f")
+            elif "start" in self.roles:
+                self._drop("type")
+        elif "invoke" not in types and "start" in self.roles and "end" in self.roles:
+            self._move("type", "status")
+
+    def _check_lists_and_results(self) -> None:
+        if self._is_guessed("steps") and not all(type(v) is list for v in self.sample("steps")):
+            self._drop("steps")
+        if self._is_guessed("transaction") and type(next(self.sample("transaction"), 0)) is list:
+            self._move("transaction", "steps")
+        if self._is_guessed("result") and "status" not in self.roles and not self.has_events:
+            words = {word_of(value) for value in self.sample("result")}
+            if words and words <= names.OUTCOMES.keys() | self.outcomes.keys():
+                self._move("result", "status")
+
+    def _check_event_fields(self) -> None:
+        """Jepsen tests add fields of their own to events, under any name. Such a field gets a role
+        only if it supplies what Jepsen's fields lack."""
+        self._drop("start", "end", "duration")
+        if any(True for _ in self.sample("value")):
+            self._drop("steps")
+        if self.source.is_table:
+            return
+        self._drop("transaction")
+        known = names.OUTCOMES.keys() | names.BOOLEANS.keys() | self.outcomes.keys()
+        if not all(word_of(value) in known for value in self.sample("status")):
+            self._drop("status")
+        if self._is_guessed("key") and not self._has_separate_keys():
+            self._drop("key")
+        is_export = self.roles.get("result") == ("returned",)
+        if self._is_guessed("result") and not is_export and self._reads_have_values():
+            self._drop("result")
+
+    def _events(self, event_type: str) -> list[Record]:
+        records = islice(self.source.records, SAMPLE_RECORDS)
+        return [record for record in records if self.event_type(record) == event_type]
+
+    def _has_separate_keys(self) -> bool:
+        """Return whether every operation has a key that its value does not already contain."""
+        records = self._events("invoke") or self._events("ok")
+        pairs = [(self.lenient(r, "key"), self.lenient(r, "value")) for r in records]
+        if any(key is None or is_transaction(value) for key, value in pairs):
+            return False
+        return not all(type(v) is list and len(v) == 2 and v[0] == key for key, v in pairs)
+
+    def _reads_have_values(self) -> bool:
+        """Return whether some completion holds in `value` more than its invocation did."""
+        asked: dict[str, Any] = {}
+        for record in islice(self.source.records, SAMPLE_RECORDS):
+            process, value = str(self.lenient(record, "process")), self.lenient(record, "value")
+            if self.event_type(record) == "invoke":
+                asked[process] = value
+            elif self.event_type(record) == "ok" and value not in (None, asked.get(process)):
+                return True
+        return False
+
+    def _missing(self, role: str) -> HistoryError:
+        what = "table has no column" if self.source.is_table else "file has no field"
+        ignored = f"; ignored: {', '.join(self.ignored)}" if self.ignored else ""
+        return HistoryError(
+            f"{self.source.path}: the {what} {role}: name it one of "
+            f"{', '.join(ROLES[role][:5])}, or pass --field NAME={shown_role(role)}{ignored}"
+        )
+
+
+def role_named(word: str) -> str | None:
+    """Return the role that a user means by a word in --field, or None."""
+    word = word.lower()
+    return word if word in ROLES or word == IGNORE else _ROLE_ALIASES.get(word)
+
+
+def shown_role(role: str) -> str:
+    """Return the name of a role in messages."""
+    return "operation" if role == "f" else role
+
+
+def is_nemesis(record: Record) -> bool:
+    """Return whether a record of Jepsen's belongs to the nemesis, or to no process."""
+    process = record.get("process", 0)
+    return type(process) is not int and (process is None or word_of(process) == NEMESIS)

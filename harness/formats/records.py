@@ -1,0 +1,153 @@
+"""Turns the records of tables and of JSON and EDN files into a history.
+
+All three formats share these steps: `fields` assigns roles, `suspects` examines the fields that
+have none, and `events` or `operations` assembles the records in the order of real time.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from harness.errors import HistoryError
+from harness.formats import suspects
+from harness.formats.assembly import Assembly
+from harness.formats.events import add_events
+from harness.formats.fields import FieldMap
+from harness.formats.layout import Alternative, FieldOptions, Layout, Parsed, Reading, Source
+from harness.formats.names import word_of
+from harness.formats.operations import add_operations
+from harness.formats.ordinary import read_ordinary
+from harness.formats.rows import Row
+from harness.history import NEMESIS, History
+from harness.history.files import uncollected
+
+
+def read_records(sources: Sequence[Source], how: Reading) -> Parsed:
+    """Return the history in one file, or the merged history of several. Raises `HistoryError`."""
+    sources = [source for source in sources if source.records] or sources[:1]
+    if not sources[0].names and not sources[0].records and not sources[0].is_table:
+        return Parsed(History(), Layout())
+    maps = [FieldMap(source, how.options) for source in sources]
+    for fields in maps:
+        fields.require_roles()
+    try:
+        with uncollected():
+            history, layout = _assemble(maps, how)
+    except HistoryError as e:
+        raise HistoryError(f"{e}{mapping_hint(maps[0].unrecognized)}") from e
+    for fields in reversed(maps):
+        describe(fields, layout)
+    return Parsed(history, layout)
+
+
+def describe(fields: FieldMap, layout: Layout) -> None:
+    """Add to a layout how the fields of a file were interpreted, and how else they could be."""
+    source = fields.source
+    alternatives, warnings = suspects.examine(fields)
+    layout.keyed, layout.timed = fields.keyed, fields.timed
+    layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
+    layout.warnings[:0] = [f"{source.path}: {why}" for why in (*source.warnings, *warnings)]
+    layout.unrecognized = list(dict.fromkeys((*fields.unrecognized, *layout.unrecognized)))
+    layout.alternatives = list(dict.fromkeys((*alternatives, *layout.alternatives)))
+
+
+def mapping_hint(unrecognized: Sequence[str]) -> str:
+    """Return a clause that names the ignored fields, for a message that they may explain."""
+    if not unrecognized:
+        return ""
+    return f"; ignored fields: {', '.join(unrecognized)} (map one with --field NAME=ROLE)"
+
+
+def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
+    first, merged = maps[0], len(maps) > 1
+    if not merged and first.is_jepsen and first.timed:
+        ordinary = read_ordinary(first.source, how)
+        if ordinary is not None:
+            return ordinary
+    files = [rows for fields in maps if (rows := _rows(fields, merged=merged))]
+    # Knossos ignores a read of nil. A table or a list of whole operations records what the
+    # database returned, and a lost write looks like a read of nil.
+    keeps_nil = how.nil_is_a_value or first.source.is_table or not first.has_events
+    assembly = Assembly(first.source.path, nil_is_a_value=keeps_nil, invoked=first.timed,
+                        keyed=first.keyed or how.independent)  # fmt: skip
+    if merged:
+        _check_same_shape(maps)
+        _separate_processes(files)
+    if files and first.has_events:
+        add_events(assembly, files, independent=how.independent)
+    elif files:
+        add_operations(assembly, files)
+    alternatives = _unclear_outcomes(assembly, [row for rows in files for row in rows])
+    parsed = assembly.parsed()
+    parsed.layout.alternatives += alternatives
+    if merged:
+        clock = "by time, which assumes that all were recorded with one clock"
+        parsed.layout.notes.append(
+            f"merged {len(maps)} files {clock if first.timed else 'as separate sessions'}"
+        )
+    return parsed
+
+
+def _rows(fields: FieldMap, *, merged: bool) -> list[Row]:
+    source = fields.source
+    rows = (
+        Row(fields, f"{source.path}:{line}" if merged else line, record)
+        for line, record in zip(source.lines, source.records, strict=True)
+    )
+    return [row for row in rows if row.process != NEMESIS]
+
+
+def _check_same_shape(maps: Sequence[FieldMap]) -> None:
+    def shape(fields: FieldMap) -> str:
+        records = "events" if fields.has_events else "operations"
+        records = "steps of transactions" if "transaction" in fields.roles else records
+        keys, times = ("with" if has else "without" for has in (fields.keyed, fields.timed))
+        return f"{records} {keys} keys and {times} start and end times"
+
+    for fields in maps[1:]:
+        if shape(fields) != shape(maps[0]):
+            raise HistoryError(
+                f"--merge: {maps[0].source.path} has {shape(maps[0])}, but {fields.source.path} "
+                f"has {shape(fields)}"
+            )
+
+
+def _separate_processes(files: Sequence[Sequence[Row]]) -> None:
+    """Prefix processes with their file where clients number their own processes from 0."""
+    counts = Counter(process for rows in files for process in {row.process for row in rows})
+    if None not in counts and all(count == 1 for count in counts.values()):
+        return
+    paths = [rows[0].fields.source.path for rows in files]
+    labels = next(
+        labels
+        for labels in ([p.stem for p in paths], [p.parent.name for p in paths], [*map(str, paths)])
+        if len(set(labels)) == len(set(paths))
+    )
+    for label, rows in zip(labels, files, strict=True):
+        for row in rows:
+            row.process = label if row.process is None else f"{label}:{row.process}"
+
+
+def _unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternative]:
+    """Return the other reading of operations that are taken as indeterminate because the file only
+    says that they did not succeed: that they definitely failed."""
+    if not rows or rows[0].fields.roles.keys().isdisjoint(("status", "result")):
+        return []
+    unclear: dict[str, Row] = {}
+    for row in rows:
+        if row.succeeded is False and row.outcome == "info" and row.error is None:
+            unclear.setdefault("status", row)
+        elif row.has_unclear_result:
+            unclear.setdefault("result", row)
+    alternatives = []
+    for role, row in unclear.items():
+        word, name = word_of(row.value(role)), row.fields.roles[role][0]
+        reason = (
+            f"{name} is {word}, which does not say whether the operation took effect: pass "
+            f"--outcome {suspects.quoted(f'{word}=fail')} if it never does, or "
+            f"--outcome {suspects.quoted(f'{word}=info')} if it may"
+        )
+        assembly.note(f"operations whose {name} is {word} are treated as indeterminate")
+        alternatives.append(Alternative(FieldOptions(outcomes=((word, "fail"),)), reason))
+    return alternatives

@@ -1,0 +1,285 @@
+"""Shapes of files other than Jepsen's events, and the options that map them."""
+
+import csv
+import gzip
+import io
+import json
+
+import pytest
+
+from harness.cli import run_command
+from harness.formats import cells
+from harness.formats.times import time_of
+
+
+@pytest.fixture
+def check(tmp_path, capsys):
+    """Check a text, or records as JSON Lines. Return the exit code and all that was printed."""
+
+    def run(content, *options, model="register", name="h.jsonl"):
+        lines = content if isinstance(content, str) else "\n".join(map(json.dumps, content))
+        (tmp_path / name).write_text(lines)
+        code = run_command(["check", "--model", model, *options, str(tmp_path / name)])
+        printed = capsys.readouterr()
+        return code, printed.err + printed.out
+
+    return run
+
+
+def table(*rows, header="client,op,key,value,start_ms,end_ms"):
+    return "\n".join([header, *rows])
+
+
+def event(kind, process, f, value=None, **more):
+    return {"type": kind, "process": process, "f": f, "value": value, **more}
+
+
+def test_the_fields_that_are_used_and_ignored_go_to_stderr(tmp_path, capsys):
+    path = tmp_path / "h.csv"
+    path.write_text(
+        table("a,write,1,0,5,n1", "b,read,1,6,7,n2", header="client,op,val,call,end,node")
+    )
+    assert run_command(["check", "--model", "register", "--json", str(path)]) == 0
+    printed = capsys.readouterr()
+    note = (
+        f"{path}: fields used: client (process), op (operation), val (value), call (start), end; "
+        "ignored: node"
+    )
+    assert printed.err == f"note: {note}\n"
+    assert json.loads(printed.out)["notes"] == [note]
+
+
+def test_a_field_that_appears_late_in_a_large_file_is_not_missed(check):
+    pair = [event("invoke", 0, "write", 1), event("ok", 0, "write", 1)]
+    late = [event("invoke", 0, "write", 2), event("ok", 0, "write", 2, success=False)]
+    read = [event("invoke", 0, "read"), event("ok", 0, "read", 1)]
+    code, printed = check([*pair * 2500, *late, *read])
+    assert code == 0
+    assert "success (status)" in printed
+
+
+def test_a_key_beside_the_harness_own_fields_is_used(check):
+    ops = [("write", "x", 1), ("write", "y", 2), ("read", "x", 1)]
+    events = [event(kind, 0, f, v, key=k) for f, k, v in ops for kind in ("invoke", "ok")]
+    assert check([{"index": i, "time": i, **each} for i, each in enumerate(events)])[0] == 0
+
+
+def test_fields_that_jepsen_tests_add_do_not_replace_the_value(check):
+    code, printed = check([
+        event("invoke", 0, "write", 1, key="unused"), event("ok", 0, "write", 1, status=200),
+        event("invoke", 0, "read"), event("ok", 0, "read", 1, result={"rows": 7}),
+    ])  # fmt: skip
+    assert code == 0
+    assert "warning: " in printed
+    assert "--field result=ignore" in printed
+
+
+def test_an_ignored_field_that_looks_like_a_key_is_named_with_its_option(check):
+    text = table("a,write,x,1,0,5", "a,write,y,2,6,7", "b,read,x,1,8,9").replace("key", "account")
+    code, printed = check(text, name="h.csv")
+    assert code == 2
+    assert "--field account=key" in printed
+    assert check(text, "--field", "account=key", name="h.csv")[0] == 0
+    assert check(text, "--field", "key=Account", name="h.csv")[0] == 0
+    assert check(text, "--field", "account=ignore", name="h.csv")[0] == 1
+
+
+def test_several_fields_can_form_the_key(check):
+    text = table("a,write,x,1,0,5,0", "a,write,x,2,6,7,1", "b,read,x,1,8,9,0",
+                 header="client,op,key,value,start,end,db")  # fmt: skip
+    assert check(text, name="h.csv")[0] == 2
+    assert check(text, "--field", "db=key", "--field", "key=key", name="h.csv")[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        (["--field", "vaule=result"], "no field vaule; did you mean value?"),
+        (["--field", "a=b"], "'b' is not a role"),
+        (["--field", "value"], "expected NAME=ROLE"),
+        (["--outcome", "200=fine"], "'fine' is not one of ok, fail, info"),
+    ],
+)
+def test_a_wrong_mapping_is_refused(check, options, why):
+    code, printed = check(table("a,read,x,1,0,5"), *options, name="h.csv")
+    assert code == 254
+    assert why in printed
+
+
+@pytest.mark.parametrize(("read", "codes"), [(1, [0, 0, 0]), (2, [2, 1, 0])])
+def test_a_write_without_success_may_or_may_not_have_happened(check, read, codes):
+    text = table("a,write,1,0,5,TRUE", "a,write,2,6,7,FALSE", f"b,read,{read},8,9,TRUE",
+                 header="client,op,value,start,end,success")  # fmt: skip
+    options = [[], ["--outcome", "false=fail"], ["--outcome", "false=info"]]
+    assert [check(text, *each, name="h.csv")[0] for each in options] == codes
+
+
+def test_operations_and_outcomes_can_be_mapped(check):
+    text = table("a,store,1,0,5,200", "a,store,2,6,7,409", "b,Fetch,1,8,9,200",
+                 header="client,op,value,start,end,status")  # fmt: skip
+    assert "--outcome 200=ok" in check(text, name="h.csv")[1]
+    options = ["--operation", "store=write", "--operation", "fetch=read", "--outcome", "200=ok"]
+    assert check(text, *options, "--outcome", "409=fail", name="h.csv")[0] == 0
+    assert check(text, *options, "--outcome", "409=ok", name="h.csv")[0] == 1
+
+
+@pytest.mark.parametrize(
+    "model", ["register", "cas-register", "text", "strict-serializable", "all"]
+)
+@pytest.mark.parametrize(("last", "code"), [("", 0), ("1", 1)])
+def test_set_get_and_del_need_no_mapping(check, model, last, code):
+    text = table("a,SET,x,1,0,5", "a,GET,x,1,6,7", "a,DEL,x,,8,9", f"a,GET,x,{last},10,11")
+    assert check(text, model=model, name="h.csv")[0] == code
+
+
+def test_a_get_of_nil_in_events_observes_a_lost_set(check):
+    assert check([event("invoke", 0, "SET", 1), event("ok", 0, "SET", "OK"),
+                  event("invoke", 0, "GET"), event("ok", 0, "GET")])[0] == 1  # fmt: skip
+
+
+@pytest.mark.parametrize("model", ["hash", "all"])
+def test_set_and_get_remain_operations_of_a_hash(check, model):
+    text = table('a,set,h,"[""f"", 1]",0,5', 'a,set,h,"[""g"", 2]",6,7', 'a,get,h,"[""f"", 1]",8,9')
+    assert check(text, model=model, name="h.csv")[0] == 0
+
+
+def test_writes_without_values_are_refused_and_writes_alone_prove_nothing(check):
+    code, printed = check(table("a,write,x,,0,5", "b,read,x,,6,7"), name="h.csv")
+    assert (code, "no write has a value" in printed) == (254, True)
+    code, printed = check(table("a,write,x,1,0,5"), name="h.csv")
+    assert (code, "no read observed a value" in printed) == (2, True)
+
+
+def test_a_row_with_too_many_cells_is_refused(check):
+    code, printed = check(
+        table("a,cas,0,5,[1,2]", header="client,op,start,end,value"), name="h.csv"
+    )
+    assert code == 254
+    assert "h.csv:2: the row has 6 cells" in printed
+
+
+@pytest.mark.parametrize("index", [{}, {"index": 0, "time": 0}])
+@pytest.mark.parametrize(("value", "code"), [(2, 0), (3, 1), (None, 2)])
+def test_a_value_may_appear_only_in_an_indeterminate_completion(check, index, value, code):
+    events = [event("invoke", 0, "write"), event("ok", 0, "write", 1),
+              event("invoke", 0, "write"), event("info", 0, "write", value),
+              event("invoke", 1, "read"), event("ok", 1, "read", 2)]  # fmt: skip
+    assert check([dict.fromkeys(index, i) | each for i, each in enumerate(events)])[0] == code
+
+
+def test_a_cas_may_have_its_key_or_its_expected_value_beside_the_new_one(check):
+    ops = [("write", ["k", 1]), ("cas", ["k", 1, 2]), ("read", ["k", 2])]
+    events = [event(kind, 0, f, value) for f, value in ops for kind in ("invoke", "ok")]
+    assert "add --independent" in check(events, model="cas-register")[1]
+    assert check(events, "--independent", model="cas-register")[0] == 0
+    text = table("write,,1,0,1", "cas,1,2,2,3", "read,,2,4,5", header="op,old,new,start,end")
+    assert check(text, model="cas-register", name="h.csv")[0] == 0
+
+
+@pytest.mark.parametrize(("seen", "code"), [([1], 0), ([], 1), (None, 1)])
+def test_every_read_that_is_marked_as_final_must_have_converged(check, seen, code):
+    final = {"final?": True}
+    assert check([
+        event("invoke", 0, "add", 1), event("ok", 0, "add", 1),
+        event("invoke", 1, "read", **final), event("ok", 1, "read", seen, **final),
+        event("invoke", 0, "read", **final), event("ok", 0, "read", [1], **final),
+    ], model="g-set")[0] == code  # fmt: skip
+
+
+@pytest.mark.parametrize(("seen", "code"), [("ab", 0), ("a", 1)])
+@pytest.mark.parametrize("indent", [None, 2])
+def test_porcupines_operations(check, seen, code, indent):
+    steps = [(1, "a", ""), (2, "b", ""), (0, "", seen)]
+    text = "\n".join(
+        json.dumps({"ClientId": i, "Input": {"Op": op, "Key": "k", "Value": value}, "Call": 9 * i,
+                    "Output": {"Value": output}, "Return": 9 * i + 5}, indent=indent)
+        for i, (op, value, output) in enumerate(steps)
+    )  # fmt: skip
+    found, printed = check(text, model="text")
+    assert found == code
+    assert "operations 0, 1 and 2 are get, put and append" in printed
+
+
+def test_a_field_within_an_object_can_be_mapped_by_its_path(check):
+    ops = [{"op": op, "body": {"rows": [value]}, "start": 9 * i, "latency": 5}
+           for i, (op, value) in enumerate([("write", 1), ("write", 2), ("read", 1)])]  # fmt: skip
+    assert "ignored fields: body" in check(ops)[1]
+    assert check(ops, "--field", "body.rows.0=value")[0] == 1
+
+
+def etcd_put(at, value, error="", lease=0):
+    put = {"Key": "k", "Value": {"Value": value, "Hash": 0}, "LeaseID": lease}
+    txn = {"Conditions": None, "OperationsOnSuccess": [{"Type": "put-operation", "Put": put}]}
+    reply = None if error else {"Failure": False, "Results": [{"KVs": None}]}
+    return {"ClientId": 1, "Input": {"Type": "txn", "Txn": txn, "Range": None}, "Call": at,
+            "Output": {"Txn": reply, "Error": error}, "Return": at + 5}  # fmt: skip
+
+
+def etcd_get(at, value, revision=0):
+    found = [] if value is None else [{"Key": "k", "Value": {"Value": value, "Hash": 0}}]
+    request = {"Start": "k", "End": "", "Revision": revision}
+    return {"ClientId": 2, "Input": {"Type": "range", "Txn": None, "Range": request}, "Call": at,
+            "Output": {"Range": {"KVs": found}, "Error": ""}, "Return": at + 5}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("later", "code", "warning"),
+    [
+        ([etcd_put(20, "b"), etcd_get(30, "b")], 0, ""),
+        ([etcd_put(20, "b"), etcd_get(30, "a")], 1, ""),
+        ([etcd_get(30, None)], 1, ""),
+        ([etcd_put(20, "b", error="timeout"), etcd_get(30, "a"), etcd_get(40, "b")], 0, ""),
+        ([etcd_put(20, "b"), etcd_get(30, "a", revision=2)], 0, "reads of past revisions"),
+        ([etcd_put(20, "b", lease=7), etcd_get(30, None)], 0, "not checked: leases"),
+    ],
+)
+def test_etcds_operations(check, later, code, warning):
+    found, printed = check([etcd_put(0, "a"), etcd_get(10, "a"), *later], model="all")
+    assert found == code
+    assert warning in printed
+
+
+@pytest.mark.parametrize(("model", "code"), [("snapshot-isolation", 0), ("serializable", 1)])
+def test_sessions_of_transactions_within_a_document(check, model, code):
+    def skewed(read, written):
+        return [{"ops": [{"type": "read", "key": read}, {"type": "write", "key": written, "v": 1}]}]
+
+    document = {"title": "write skew", "sessions": [skewed("x", "y"), skewed("y", "x")]}
+    assert check(json.dumps(document, indent=1), model=model, name="h.json")[0] == code
+
+
+def test_comment_lines_and_compression_without_a_suffix(tmp_path):
+    events = [event(kind, 0, f, 1) for f in ("write", "read") for kind in ("invoke", "ok")]
+    path = tmp_path / "h.jsonl"
+    path.write_bytes(gzip.compress("\n".join(["# one client", *map(json.dumps, events)]).encode()))
+    assert run_command(["check", "--model", "register", str(path)]) == 0
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["2024/05/17 21:30:00.25", "17 May 2024 21:30:00.250", "May 17, 2024 9:30:00.25 PM",
+     "17.05.2024 21:30:00,25", "17/05/2024 21:30:00.25", "05/17/2024 9:30:00.25 pm",
+     "Fri, 17 May 2024 21:30:00.25 GMT", "2024-05-17 23:30:00.25 +0200 CEST m=+0.001",
+     "17/May/2024:23:30:00.25 +0200"],
+)  # fmt: skip
+def test_a_date_that_can_only_mean_one_day_is_read(text):
+    assert time_of(text) == time_of("2024-05-17T21:30:00.25Z")
+
+
+@pytest.mark.parametrize("text", ["02/05/2024 10:00", "17/05/24 10:00", "2024/05/17 13:00 PM"])
+def test_an_ambiguous_date_is_not_guessed(text):
+    assert time_of(text) is None
+
+
+@pytest.mark.parametrize("text", ["=1+1", "+1", "-x", "@SUM(A1)", "\t=1", " =1", "a;=1", ["a;@b"]])
+def test_an_exported_table_has_no_formula_and_reads_back(tmp_path, capsys, text):
+    name = text if isinstance(text, str) else "a"
+    path = tmp_path / "h.json"
+    path.write_text(json.dumps([event(kind, name, name, text, key=name, error=name)
+                                for kind in ("invoke", "info")]))  # fmt: skip
+    assert run_command(["export", "--format", "csv", str(path)]) == 0
+    exported = capsys.readouterr().out
+    for delimiter in ",;":
+        for row in csv.reader(io.StringIO(exported), delimiter=delimiter):
+            assert not any(cell.strip().startswith(("=", "+", "-", "@")) for cell in row)
+    assert cells.read(next(csv.DictReader(io.StringIO(exported)))["value"]) == text
