@@ -25,9 +25,10 @@ from harness.checkers.isolation.observed import (
 )
 from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
 from harness.checkers.isolation.table import Table
-from harness.checkers.linearizability.checker import check_columns
+from harness.checkers.linearizability.checker import NOT_EXTRACTED, check_columns
 from harness.checkers.linearizability.outcome import Budget, budget_of
-from harness.checkers.subject import Reading, Subject, is_pair
+from harness.checkers.misfits import UNFIT, Misfit, first_misfit
+from harness.checkers.subject import Reading, Subject
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
@@ -39,13 +40,12 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.models import Model
 from harness.models.initial import PerKey
+from harness.native import _core
 
 __all__ = ["Checked", "Reading", "Subject", "check_file", "explanation_lines"]
 
 MAX_ALTERNATIVES: Final = 12  # ways to read a file that are checked; each costs a whole check
 UNBOUNDED: Final = 1 << 60  # configurations
-# What models raise for operations that they don't know.
-UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
 HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
 
 
@@ -122,7 +122,11 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     except RecursionError:
         raise UsageError(f"{file}: a value is nested too deeply") from None
     except UNFIT as e:
-        why = misfit(subject, how.model) or e
+        if isinstance(e, _core.Unusual) and subject.scanned is not None:
+            subject.scanned = None  # the scanner gave up late, when an operation was decoded
+            return _checked(subject, judge)
+        found = misfit(subject, how.model)
+        why = e if found is None else found.why
         raise UsageError(f"{file}: not valid for model {how.model}: {why}") from e
     return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
@@ -281,7 +285,10 @@ def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
 
 def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
     made = named.model(model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS])
-    return _searched(subject, made, meter, model)
+    verdict = _searched(subject, made, meter, model)
+    if verdict.why.endswith(NOT_EXTRACTED) and (found := misfit(subject, model)):
+        raise ValueError(found.why)  # a value of the wrong type is more likely a recording error
+    return verdict
 
 
 def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
@@ -302,28 +309,16 @@ def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
     return budget
 
 
-def misfit(subject: Subject, model: str, most: int | None = None) -> str:
-    """Return the first operation that a model can't take, and why; nothing if it takes each alone.
-    `most`: how many to try, None for all."""
+def misfit(subject: Subject, model: str, most: int | None = None) -> Misfit | None:
+    """Return the first operation that a model can't take. `most`: how many to try, each alone;
+    None: examine all of them thoroughly."""
     if is_weak(model):
-        return ""  # their errors name the operation
+        return None  # their errors name the operation
     try:
         made = named.model(model, subject.initial)
     except UNFIT as e:
-        return f"--initial {told(freeze(subject.how.initial))} is not a state of the model: {e}"
-    keyed = subject.keyed
-    for pair in subject.pairs[:most]:
-        if pair.type == "fail" or (keyed and pair.value is None):
-            continue
-        if keyed and not is_pair(pair.value):
-            return ""
-        own = freeze(pair.value[1] if keyed else pair.value)
-        try:
-            made.step(made.init(), pair.invoke.f, own, pair.type == "ok")
-        except UNFIT as e:
-            why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
-            return f"operation {pair.invoke.index}, {pair.invoke.f} {told(own)}: {why}"
-    return ""
+        return Misfit(-1, f"--initial {told(freeze(subject.how.initial))} does not fit: {e}")
+    return first_misfit(subject.pairs[:most], made, keyed=subject.keyed, thorough=most is None)
 
 
 def explanation_lines(verdict: Verdict) -> list[str]:

@@ -11,12 +11,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from harness.checkers import convergence
+from harness.checkers import convergence, named
 from harness.checkers.budget import Spent, limited
 from harness.checkers.consistency import MODELS
 from harness.checkers.consistency.checker import RepeatedSessions, Sessions, implied
 from harness.checkers.files import (
-    UNFIT,
     Checked,
     Reading,
     Subject,
@@ -29,7 +28,7 @@ from harness.checkers.files import (
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.observed import Repeated
-from harness.checkers.named import takes_initial
+from harness.checkers.misfits import UNFIT, has_operations
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
 from harness.models.transactions import Transactions
@@ -85,7 +84,9 @@ class _Fitting:
             holds = holds or _strongest(found, implied)
         if not found:
             used = ", ".join(dict.fromkeys(p.invoke.f for p in pairs))
-            raise UsageError(f"{subject.file}: no model has these operations: {used}")
+            raise UsageError(
+                f"{subject.file}: no model has these operations: {used}{_closest(subject)}"
+            )
         verdict = _summary(found, holds, len(pairs))
         verdict.why += initial_hint(subject, *next(iter(found.items())))
         return verdict
@@ -146,8 +147,8 @@ class _Fitting:
 
         def judge(model: str) -> Verdict:
             its = sessions.judge(model)
-            named = its.diagnosis.as_json() if its.diagnosis else {}
-            return Verdict(valid=its.valid, why=its.why, evidence=named)
+            diagnosis = its.diagnosis.as_json() if its.diagnosis else {}
+            return Verdict(valid=its.valid, why=its.why, evidence=diagnosis)
 
         return self._weaker(MODELS, implied, judge, explained=explained)
 
@@ -218,8 +219,19 @@ def _named(subject: Subject) -> list[str]:
         for kind, name in kinds.items()
         if kind is not Transactions  # which takes any operation without a value
         and used.intersection(getattr(kind, "beyond", used))
-        and (subject.initial is None or takes_initial(name))
+        and (subject.initial is None or named.takes_initial(name))
     ]
+
+
+def _closest(subject: Subject) -> str:
+    """Return a clause about the model that has all operation names and gets furthest before it
+    refuses a value; nothing if there is none."""
+    candidates = [n for n in _named(subject) if has_operations(named.model(n, None), subject.names)]
+    refused = [(found, name) for name in candidates if (found := misfit(subject, name))]
+    if not refused:
+        return ""
+    found, name = max(refused)
+    return f"; the closest is {name}, which refuses {found.why}"
 
 
 def _best_first(found: Verdicts) -> Verdicts:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers import consistency, convergence, named
 from harness.checkers.consistency import operations
-from harness.checkers.files import UNFIT, Checked, Subject, is_weak
+from harness.checkers.files import Checked, Subject, is_weak
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.graph import PROCESS, REALTIME
 from harness.checkers.isolation.levels import implied
@@ -21,6 +21,7 @@ from harness.checkers.isolation.table import Table
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.prefixes import told
 from harness.checkers.linearizability.problem import ColumnKeys
+from harness.checkers.misfits import UNFIT
 from harness.checkers.witness import Order, Witness
 from harness.errors import UsageError
 from harness.models.base import INCONSISTENT, Model

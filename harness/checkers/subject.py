@@ -28,6 +28,7 @@ from harness.history.compressed import content
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
+from harness.native import _core
 
 KEPT_FROM: Final = 100_000  # operations from which columns are cached; others need no cache
 SAMPLE_OPERATIONS: Final = 2_000  # from which the processes of a file are taken
@@ -136,7 +137,10 @@ class Subject:
         """The processes of the first operations; none unless the file has been read already."""
         if not self._was_read and self.__dict__.get("scanned") is None:
             return frozenset()
-        return frozenset(str(pair.invoke.process) for pair in self.pairs[:SAMPLE_OPERATIONS])
+        try:
+            return frozenset(str(pair.invoke.process) for pair in self.pairs[:SAMPLE_OPERATIONS])
+        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+            return frozenset()
 
     @cached_property
     def scanned(self) -> Scanned | None:
@@ -150,7 +154,10 @@ class Subject:
         found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
         if found is None or self._translations(found.names, has_lists=False):
             return None
-        its_layout = Layout() if self.ours else found.layout(self.file)
+        try:
+            its_layout = Layout() if self.ours else found.layout(self.file)
+        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+            return None
         if its_layout is None:
             return None
         self.known_layout = its_layout

@@ -22,7 +22,7 @@ from harness.cli.completion import registered
 from harness.cli.mapping import field_options, mapping_options
 from harness.cli.parameters import Command, Time
 from harness.cli.text import LiveLine
-from harness.errors import UsageError
+from harness.errors import HistoryError, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import histories, is_run
 from harness.history.operations import History
@@ -275,6 +275,10 @@ class _Judging:
             self.processes += filter(None, [subject.processes])
         name = " + ".join(map(str, (path, *how.merge)))
         if self._report is not None:
+            try:
+                _ = found.recorded.pairs  # the check itself may only have scanned the file
+            except HistoryError as e:
+                raise UsageError(str(e)) from e
             self._show(name, verdict, found.recorded, orders(found))
         results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
                           claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip

@@ -6,7 +6,9 @@ would find by calling `step` very often. The checker relies on them, so they mus
 
 from __future__ import annotations
 
+import reprlib
 from collections.abc import Collection, Hashable, Mapping, Sequence
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from harness.history.columns import Marker
@@ -257,5 +259,22 @@ class Projectable(Protocol):
         ...
 
 
+def require_number(value: Any, what: str) -> None:
+    """Raise ValueError unless a value is a number. `what`: its meaning, such as `length`."""
+    if not isinstance(value, int | float | Decimal):
+        raise ValueError(f"the {what} {reprlib.repr(value)} is not a number")
+
+
+def require_list(value: Any, shape: str, *lengths: int) -> None:
+    """Raise ValueError unless a value is a list, with one of the `lengths` if any are passed.
+    `shape`: what is expected, such as `[field, value]`."""
+    if not isinstance(value, tuple) or (lengths and len(value) not in lengths):
+        raise ValueError(f"expected {shape}")
+
+
+class UnknownOperation(ValueError):
+    """A model has no operation of this name."""
+
+
 def unknown_operation(model: str, f: str, known: str) -> ValueError:
-    return ValueError(f"model {model} supports {known}, not {f!r}")
+    return UnknownOperation(f"model {model} supports {known}, not {f!r}")

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from harness.models.base import ANY, INCONSISTENT, KEEP, unknown_operation
+from harness.models.base import (
+    ANY,
+    INCONSISTENT,
+    KEEP,
+    require_list,
+    require_number,
+    unknown_operation,
+)
 
 
 class Counter:
@@ -29,6 +36,19 @@ class Counter:
         if f == "read":
             return state if not known or value == state else INCONSISTENT
         raise unknown_operation("counter", f, "add and read")
+
+    def validate(self, f: str, value: Any, known: bool) -> None:
+        """Raise ValueError for a value of the wrong type."""
+        if f == "add":
+            amount, after = value, None
+            if isinstance(value, tuple):
+                require_list(value, "an amount, or [amount, sum]", 2)
+                amount, after = value
+            require_number(amount, "amount")
+            if after is not None:
+                require_number(after, "sum")
+        elif f == "read" and known and value is not None:
+            require_number(value, "value")
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any] | None:
         if f == "read":

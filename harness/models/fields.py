@@ -11,6 +11,8 @@ from harness.models.base import (
     KEEP,
     REMOVED,
     Model,
+    require_list,
+    require_number,
     unknown_operation,
 )
 
@@ -47,6 +49,18 @@ class _Fields:
         if f == "read" or (f == self.names[1] and not known):
             return (_pairs(value) if known else ANY), KEEP
         return None
+
+    def validate(self, f: str, value: Any, known: bool) -> None:
+        """Raise ValueError for a value of the wrong type."""
+        if f == "read":
+            if known and value is not None:
+                require_list(value, "a list of pairs")
+                for pair in value:
+                    require_list(pair, "a list of pairs", 2)
+        elif f == self.names[0]:
+            require_list(value, "a pair, optionally followed by whether it is new", 2, 3)
+        elif isinstance(value, tuple) or (f == "pop-min" and known and value is not None):
+            require_list(value, "a pair", 2)
 
     def reads(self, f: str, value: Any) -> bool:
         return f in ("read", self.names[1])
@@ -105,6 +119,11 @@ class SortedSet(_Fields):
         if known and least != value:
             return INCONSISTENT
         return state - {least}
+
+    def validate(self, f: str, value: Any, known: bool) -> None:
+        super().validate(f, value, known)
+        if f == "add":
+            require_number(value[1], "score")
 
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         if f == "pop-min":

@@ -18,6 +18,8 @@ from harness.models.base import (
     Model,
     Operation,
     last_read,
+    require_list,
+    require_number,
     unknown_operation,
 )
 from harness.models.stays import ORDERS, Stay, narrow
@@ -47,6 +49,15 @@ class ListQueue:
         if f == "read":
             return state if not known or tuple(value) == state else INCONSISTENT
         raise unknown_operation("list-queue", f, "push, pop and read")
+
+    def validate(self, f: str, value: Any, known: bool) -> None:
+        """Raise ValueError for a value of the wrong type."""
+        if f == "push" and isinstance(value, tuple):
+            require_list(value, "an element, or [element, length]", 2)
+            if value[1] is not None:
+                require_number(value[1], "length")
+        elif f == "read" and known:
+            require_list(value, "a list of elements")
 
     def reads(self, f: str, value: Any) -> bool:
         return f == "read"

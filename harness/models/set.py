@@ -13,6 +13,8 @@ from harness.models.base import (
     REMOVED,
     Model,
     Operation,
+    require_list,
+    require_number,
     unknown_operation,
 )
 from harness.models.growing import decided
@@ -45,6 +47,13 @@ class _Elements:
         if known and result is not None and result == (inside if f == "add" else not inside):
             return INCONSISTENT
         return state | {element} if f == "add" else state - {element}
+
+    def validate(self, f: str, value: Any, known: bool) -> None:
+        """Raise ValueError for a value of the wrong type."""
+        if f == "size" and known:
+            require_number(value, "size")
+        elif f == "read" and known:
+            require_list(value, "a list of elements")
 
     def reads(self, f: str, value: Any) -> bool:
         return f in ("contains", "size", "any", "read")

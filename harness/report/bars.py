@@ -80,7 +80,8 @@ def operation(
     whose steps matter; none: all. `keyed`: its value is [key, value]."""
     invoke, done = pair.invoke, pair.done
     its = its or {"f": invoke.f, "value": pair.value, "outcome": pair.type}
-    if its["f"] == "expire" and invoke.f not in LOCKS and isinstance(its["value"], list):
+    is_list = isinstance(its["value"], list)
+    if its["f"] == "expire" and invoke.f not in LOCKS and is_list and its["value"]:
         did = did or f"{its['value'][0]} may expire"  # by a deadline that a command has set
     if keyed:
         key, value = its["value"]

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.checkers.isolation.observed import Observed, Transaction, relate, when
+from harness.checkers.isolation.observed import Observed, Transaction, relate, told, when
 from harness.checkers.isolation.repeats import Unique, made_unique
-from harness.history.columns import freeze
+from harness.history.columns import freeze, split
 from harness.history.operations import Pair
 
 ONLY = "the object"  # stands for the key of operations without one
@@ -42,10 +42,13 @@ def unique_transactions(pairs: Iterable[Pair], *, keyed: bool, initial: Any) -> 
 def _as_recorded(pairs: Iterable[Pair], keyed: bool) -> list[Transaction]:
     found: list[Transaction] = []
     for p in pairs:
-        key, value = p.value if keyed else (ONLY, p.value)
+        key, value = split(p.invoke, p.value) if keyed else (ONLY, p.value)
         known = p.done is not None and p.done.type == "ok"
         ended = p.done.index if p.done is not None and known else None
-        steps = tuple(_steps(p.invoke.f, freeze(key), freeze(value), known))
+        try:
+            steps = tuple(_steps(p.invoke.f, freeze(key), freeze(value), known))
+        except ValueError as e:
+            raise ValueError(f"operation {p.invoke.index}: {e}") from None
         found.append(
             Transaction(p.invoke.process, steps, known, p.invoke.index, ended, when(p.invoke),
                         aborted=p.type == "fail")
@@ -76,9 +79,11 @@ def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any
     if f == "write":
         return [("w", key, value)]
     if f == "append":
-        element = value[0] if known and isinstance(value, tuple) else value
+        element = value[0] if known and isinstance(value, tuple) and value else value
         return [("append", key, element)]
     if f.startswith("cas"):
+        if not isinstance(value, tuple) or len(value) < 2:
+            raise ValueError(f"{f} {told(value)} is not [old, new]")
         old, new, *seen = value
         if seen and seen[0] != old:
             return [("r", key, seen[0])]

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from harness.checkers.isolation.copies import original
 from harness.checkers.isolation.selects import in_group, selected, spelled
 from harness.history import Op, Pair
-from harness.history.columns import Marker, freeze
+from harness.history.columns import Marker, freeze, split
 from harness.history.moments import are_real
 from harness.models.initial import PerKey, initial_of, key_name
 
@@ -187,7 +187,7 @@ def relate(
 def transaction(pair: Pair, *, grouped: bool) -> Transaction:
     """Return the transaction of an invocation. Raises ValueError for malformed steps."""
     at = pair.invoke.index
-    group, recorded = pair.value if grouped else (None, pair.value)
+    group, recorded = split(pair.invoke, pair.value) if grouped else (None, pair.value)
     steps = freeze(recorded) or ()
     if not isinstance(steps, tuple):
         raise ValueError(f"operation {at}: {steps!r} is not a list of steps")

@@ -30,6 +30,7 @@ from harness.models.base import (
     Model,
 )
 from harness.models.transactions import Transactions
+from harness.native import _core
 
 if TYPE_CHECKING:
     from harness.checkers.witness import Witness
@@ -51,6 +52,7 @@ __all__ = [
 BUDGETS: Final = ("configurations", "memory", "time")
 WITNESS_KEYS_MAX: Final = 8  # shrinking takes longer than deciding
 HARD_KEYS_MAX: Final = 3
+NOT_EXTRACTED: Final = "no counterexample could be extracted"
 
 _log = logging.getLogger(__name__)
 
@@ -232,14 +234,11 @@ def check_columns(
             shown = {k: outcomes[k] for k in bad[: max(WITNESS_KEYS_MAX, witnesses)]}
             models = models or [model] * len(names)
             found = _witnesses(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
+        except _core.Unusual:
+            raise  # the file must be read again without the native scanner
         except (Exception, Spent) as e:
             where = f"key {names[bad[0]]}: " if columns.keys else ""
-            if isinstance(e, Spent):
-                failed = f"the budget of {e} was spent before there was a counterexample"
-            else:  # as with a result of a wrong type; the search has decided, so the verdict stands
-                _log.debug("extracting a counterexample failed", exc_info=e)
-                failed = "no counterexample could be extracted"
-            why = f"{where}not linearizable; {failed}"
+            why = f"{where}not linearizable; {_without_witness(e)}"
             return Verdict(valid=False, why=why, evidence=evidence)
         evidence["witnesses"] = [w.as_json() for w in found[:witnesses]]
         return Verdict(valid=False, why=found[0].sentence, evidence=evidence)
@@ -267,6 +266,15 @@ def check_columns(
         why=f"{operations} operations on {'1 key' if several == 1 else f'{several} keys'} "
         "are linearizable",
     )
+
+
+def _without_witness(error: BaseException) -> str:
+    """Return why an invalid verdict has no counterexample. The search has decided, so the verdict
+    stands."""
+    if isinstance(error, Spent):
+        return f"the budget of {error} was spent before there was a counterexample"
+    _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
+    return NOT_EXTRACTED
 
 
 def _witnesses(

@@ -171,7 +171,10 @@ def _numbered(values: Sequence[Any], model: Container) -> list[int]:
     """Return a number per value, its rank where the model compares values; -1 for None."""
     distinct = list(dict.fromkeys(v for v in values if v is not None))
     if model.discipline == LEAST:
-        distinct.sort()
+        try:
+            distinct.sort()
+        except TypeError as e:
+            raise ValueError(f"the elements must be comparable with each other: {e}") from e
     numbers = {v: i for i, v in enumerate(distinct)}
     return [-1 if v is None else numbers[v] for v in values]
 

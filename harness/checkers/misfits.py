@@ -1,0 +1,71 @@
+"""Finds the operation that a sequential model can't take, to name it in an error.
+
+Checkers assume well-formed values, because validating each one would slow down every large history.
+The operations are examined only after a checker has failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.isolation.observed import told
+from harness.history.columns import freeze
+from harness.history.operations import Pair
+from harness.models.base import INCONSISTENT, Model, UnknownOperation
+
+# What models raise for operations that they don't know.
+UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+
+
+class Misfit(NamedTuple):
+    """An operation that a model can't take. `position`: the index of its invocation."""
+
+    position: int
+    why: str
+
+
+def has_operations(model: Model, names: Iterable[str]) -> bool:
+    """Return whether a model has operations of all these names, whatever their values."""
+    for name in names:
+        try:
+            model.step(model.init(), name, None, False)
+        except UnknownOperation:
+            return False
+        except UNFIT:  # it needs a value
+            continue
+    return True
+
+
+def first_misfit(
+    pairs: Iterable[Pair], model: Model, *, keyed: bool, thorough: bool
+) -> Misfit | None:
+    """Return the first operation for which a model raises an error.
+
+    Args:
+        keyed: Values are [key, value].
+        thorough: Also call the model's `validate`, if it has one, and apply each operation to the
+            state that earlier ones left, which finds values that can't be compared with others.
+    """
+    states: dict[Hashable, Any] = {}
+    validate = getattr(model, "validate", None) if thorough else None
+    for pair in pairs:
+        if pair.type == "fail" or (keyed and pair.value is None):
+            continue
+        if keyed and not (isinstance(pair.value, list) and len(pair.value) == 2):
+            return None  # the error of the checker names this operation
+        key, value = map(freeze, pair.value if keyed else (None, pair.value))
+        f, known = pair.invoke.f, pair.type == "ok"
+        try:
+            if validate is not None:
+                validate(f, value, known)
+            after = model.step(model.init(), f, value, known)
+            if thorough:
+                after = model.step(states[key], f, value, known) if key in states else after
+                if after is not INCONSISTENT:
+                    states[key] = after
+        except UNFIT as e:
+            why = f"it lacks {e}" if isinstance(e, KeyError) else str(e)
+            index = pair.invoke.index
+            return Misfit(index, f"operation {index}, {f} {told(value)}: {why}")
+    return None
