@@ -127,7 +127,8 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
             return _checked(subject, judge)
         found = misfit(subject, how.model)
         why = e if found is None else found.why
-        raise UsageError(f"{file}: not valid for model {how.model}: {why}") from e
+        hint = "; to rename it, pass --operation WORD=OPERATION" if " supports " in str(why) else ""
+        raise UsageError(f"{file}: not valid for model {how.model}: {why}{hint}") from e
     return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
 
@@ -138,6 +139,10 @@ def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
         return None
     reads = sum(p.type == "ok" and p.invoke.f.lower() in READS for p in subject.pairs)
     if verdict.valid is False and reads < 2:
+        return None
+    if subject.how.model == "counter" and [*subject.names] == ["add"]:
+        # Jepsen's and elle-cli's counter checkers accept such a history, and so did our releases.
+        subject.warnings.append(f"{subject.file}: the counter is never read, so nothing is tested")
         return None
     why = "not decided: no read observed a value"
     if reads and not subject.how.nil_is_a_value:

@@ -6,6 +6,7 @@ not count as fields of the operations.
 
 from __future__ import annotations
 
+import re
 import reprlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -94,7 +95,10 @@ def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
     try:
         return list(enumerate(_json.decode_lines(text), 1))
     except ValueError as e:
-        raise HistoryError(f"{path}: not JSON: {e}") from e
+        offset = re.search(r"\(byte (\d+)\)", str(e))
+        number = 1 + text.encode().count(b"\n", 0, int(offset[1])) if offset else 0
+        place = f"{path}:{number}" if number else path
+        raise HistoryError(f"{place}: not JSON: {e}") from e
 
 
 def _source(

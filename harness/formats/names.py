@@ -53,9 +53,10 @@ _IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status"
 # Fields that describe where or how an operation ran. They cannot change what it means.
 METADATA: Final = frozenset({
     "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
-    "how", "debug", "comment", "note", "description", "opid", "operationid", "requestid",
+    "how", "debug", "opid", "operationid", "requestid",
     "traceid", "seq", "line",
 })  # fmt: skip
+FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
 # Words that suggest a role without settling it, so that the reader asks the user.
 _SUGGESTED: Final = {
     "key": {"key", "account", "item", "register", "entity", "resource", "document", "doc", "var",

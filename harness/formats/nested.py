@@ -84,6 +84,6 @@ def _fields(record: Any, opened: Collection[str], prefix: str = "") -> Iterator[
 
 def _has_porcupine_number(record: Record) -> bool:
     """Return whether a record has Porcupine's numbers: a get has no input, a write no output."""
-    number = record.get("Input.Op")
-    unused = "Input.Value" if number == 0 else "Output.Value"
-    return type(number) is int and 0 <= number <= 2 and not record.get(unused)
+    number = str(record.get("Input.Op"))
+    unused = "Input.Value" if number == "0" else "Output.Value"
+    return number in _PORCUPINE_OPERATIONS and not record.get(unused)

@@ -7,6 +7,7 @@ the alternative gives another result. A field that is only noise then costs the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from itertools import groupby, islice, pairwise
 from shlex import quote as quoted
@@ -25,6 +26,7 @@ __all__ = ["examine", "quoted"]
 MAX_ACCIDENTALLY_VALID_OPS: Final = 50
 # The share of reads that must return a value that was written under the same candidate key.
 MIN_KEY_AGREEMENT: Final = 0.8
+_ERROR_TEXT: Final = re.compile(r"time.?.?out|err|fail|refus|reset|abort|exception|unknown")
 _NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "error": "an error",
                  "process": "a process", "time": "a time", "transaction": "a transaction",
                  "type": "an event type"}  # fmt: skip
@@ -219,6 +221,8 @@ class _Column:
             return any(self.values)
         if "status" in self._roles or "error" in self._roles or all(self.values):
             return False
+        if self._name.lower().removesuffix("s") in names.FREE_TEXT:
+            return any(map(_ERROR_TEXT.search, self.distinct))
         are_texts = all(type(value) is str for value in self.values if value)
         return any(self.values) and (are_texts or self.distinct <= names.BOOLEANS.keys())
 

@@ -150,6 +150,18 @@ def test_writes_without_values_are_refused_and_writes_alone_prove_nothing(check)
     assert (code, "no read observed a value" in printed) == (2, True)
 
 
+def test_a_counter_that_is_never_read_is_valid_with_a_warning(check):
+    code, printed = check(table("a,add,x,1,0,5"), model="counter", name="h.csv")
+    assert (code, "nothing is tested" in printed) == (0, True)
+
+
+@pytest.mark.parametrize(("remark", "code"), [("checked by hand", 1), ("timed out", 2)])
+def test_a_remark_is_suspect_only_if_it_reads_like_an_error(check, remark, code):
+    text = table("a,write,1,0,5,", f"a,write,2,6,7,{remark}", "b,read,1,8,9,",
+                 header="client,op,value,start,end,Remarks")  # fmt: skip
+    assert check(text, name="h.csv")[0] == code
+
+
 def test_a_row_with_too_many_cells_is_refused(check):
     code, printed = check(
         table("a,cas,0,5,[1,2]", header="client,op,start,end,value"), name="h.csv"
