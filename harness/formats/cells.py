@@ -1,8 +1,8 @@
 """Values in the cells of a table, and back.
 
 A cell with JSON in it is that value: 1, [1, 2], null, "1", which is a text. Any other text is
-itself. An empty cell is nil, as are NULL and \\N, which databases print, and Python's None;
-spreadsheets write TRUE.
+itself. An empty cell is nil, as are NULL and \\N, which databases print, Python's None,
+Go's <nil> and redis-cli's (nil); spreadsheets write TRUE.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 from harness.formats import edn, numbers
 from harness.history.truth import Truth, told_apart
 
-NIL: Final = ("", "null", "nil", "none", "\\n")
+NIL: Final = ("", "null", "nil", "none", "\\n", "(nil)", "<nil>")
 _WORDS: Final = {**dict.fromkeys(NIL), "true": Truth.YES, "false": Truth.NO}
 _NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?\Z")
 _BEFORE_FORMULA = re.compile(r';(?=[\s"\\]*[=+@-])')

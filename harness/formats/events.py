@@ -154,10 +154,9 @@ def _completion_value(row: Row, f: str, independent: bool) -> Any:
     value, result = row.argument(), row.value("result")
     paired = independent and not row.fields.keyed and type(value) is list and len(value) == 2
     inner = value[1] if paired else value
-    exported = "returned" in row.record and not row.fields.source.is_table and inner is not None
-    if exported and row.fields.roles.get("result") == ("returned",):
+    if row.is_export and "returned" in row.record and inner is not None:
         return [value[0], [inner, result]] if paired else [value, result]
-    if paired and inner is None and type(result) is not list:
+    if paired and inner is None and not row.is_update and type(result) is not list:
         return [value[0], result]
     return row.final_value(f)
 

@@ -8,14 +8,15 @@ name is checked against the contents. `suspects` examines the fields that are le
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import islice
 from typing import Any, Final
 
 from harness.errors import HistoryError
 from harness.formats import names
-from harness.formats.answers import is_transaction
+from harness.formats.answers import WRITING, is_transaction
 from harness.formats.layout import FieldOptions, Record, Source
 from harness.formats.names import IGNORE, ROLES, word_of
 from harness.formats.times import time_of
@@ -24,6 +25,7 @@ from harness.history.operations import NEMESIS
 SAMPLE_RECORDS: Final = 4000  # whose contents decide a role
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
+_STATUS_CODE: Final = re.compile(r"[2-5]\d\d")  # of HTTP
 _EVENT_TYPES: Final = names.INVOCATIONS | names.COMPLETIONS | {"ok", "fail", "info"}
 
 
@@ -34,6 +36,7 @@ class FieldMap:
         roles: For each role that is present, the names of its fields.
         operations: The user's operation names, by the word in the file.
         outcomes: The user's outcomes and event types, by the word in the file.
+        given: The roles that the user assigned.
         ignored_by_user: The fields that have the role `ignore`.
     """
 
@@ -44,7 +47,7 @@ class FieldMap:
         self.roles: dict[str, tuple[str, ...]] = {}
         for name, role in dict(self._resolve(*pair) for pair in options.fields).items():
             self.roles[role] = (*self.roles.get(role, ()), name)
-        self._given = set(self.roles)
+        self.given = set(self.roles)
         self._assign_by_name()
         self.ignored_by_user = self.roles.pop(IGNORE, ())
         self._check_times()
@@ -52,7 +55,7 @@ class FieldMap:
         self._check_lists_and_results()
         if self.has_events:
             self._check_event_fields()
-        elif "end" in self.roles:
+        elif "end" in self.roles and not self._fills_gaps("duration", self.roles["end"]):
             self._drop("duration")
         if "start" in self.roles:
             self._drop("time")
@@ -106,8 +109,16 @@ class FieldMap:
     def units(self) -> dict[str, int]:
         """The nanoseconds of the unit of each time. Of `start_ms` and `end`, both are in ms."""
         stated = {r: names.unit_of(self.roles[r][0]) for r in names.TIMES if r in self.roles}
-        units = {role: unit for role, unit in stated.items() if unit is not None}
-        return dict.fromkeys(names.TIMES, next(iter(units.values()))) | units if units else {}
+        units: dict[str, int] = {role: unit for role, unit in stated.items() if unit is not None}
+        # A latency in ms says nothing about a start, which may well be in seconds since 1970.
+        shared = next((unit for role, unit in units.items() if role != "duration"), None)
+        return units if shared is None else {r: units.get(r, shared) for r in names.TIMES}
+
+    @cached_property
+    def written_texts(self) -> set[str]:
+        """The strings that the file has as values, which a read may therefore return."""
+        values = (self.lenient(record, "value") for record in self.source.records)
+        return {value for value in values if type(value) is str}
 
     def summary(self) -> str:
         """Return the line that lists the fields that are used and those that are ignored."""
@@ -196,7 +207,7 @@ class FieldMap:
         close = difflib.get_close_matches(name, self.source.names, 1)
         raise HistoryError(
             f"{self.source.path}: --field {name}={role}: the file has no field {name}"
-            + (f"; did you mean {close[0]}?" if close else "")
+            + (f"; did you mean {close[0]}?" if close else ".")
             + f" Its fields are {', '.join(self.source.names)}"
         )
 
@@ -209,10 +220,28 @@ class FieldMap:
             key=lambda each: (each[0].rank, each[1] != each[0].role),
         )
         for known, name in ranked:
-            self.roles.setdefault(known.role, (name,))
+            its = self.roles.get(known.role, ())
+            if not its or (known.role not in self.given and self._is_synonym(name, its)):
+                self.roles[known.role] = (*its, name)
+
+    def _is_synonym(self, name: str, others: Sequence[str]) -> bool:
+        """Return whether some records use this field in place of others, and none beside them."""
+        if self.source.is_table or self.roles.get("type") == others:
+            return False
+        holders = [record for record in self.source.records if record.get(name) is not None]
+        same_unit = names.unit_of(name) == names.unit_of(others[0])
+        return same_unit and bool(holders) and not any(o in r for r in holders for o in others)
+
+    def _fills_gaps(self, role: str, others: Sequence[str]) -> bool:
+        """Return whether some record has a role's field, and none of the other fields."""
+        return any(
+            name in record and record.keys().isdisjoint(others)
+            for name in self.roles.get(role, ())
+            for record in self.source.records
+        )
 
     def _is_guessed(self, role: str) -> bool:
-        return role in self.roles and role not in self._given
+        return role in self.roles and role not in self.given
 
     def _drop(self, *roles: str) -> None:
         for role in filter(self._is_guessed, roles):
@@ -252,7 +281,13 @@ class FieldMap:
             self._move("transaction", "steps")
         if self._is_guessed("result") and "status" not in self.roles and not self.has_events:
             words = {word_of(value) for value in self.sample("result")}
-            if words and words <= names.OUTCOMES.keys() | self.outcomes.keys():
+            words -= names.OUTCOMES.keys()
+            are_codes = all(w in names.BOOLEANS or _STATUS_CODE.fullmatch(w) for w in words)
+            if not words:
+                is_status = bool({*map(str, self.sample("result"))} - self.written_texts)
+            else:
+                is_status = are_codes and self._reads_have_values()
+            if is_status:
                 self._move("result", "status")
 
     def _check_event_fields(self) -> None:
@@ -265,7 +300,8 @@ class FieldMap:
             return
         self._drop("transaction")
         known = names.OUTCOMES.keys() | names.BOOLEANS.keys() | self.outcomes.keys()
-        if not all(word_of(value) in known for value in self.sample("status")):
+        states_outcomes = bool(self._events("ok"))  # unlike `call` and `return`
+        if states_outcomes and not all(word_of(v) in known for v in self.sample("status")):
             self._drop("status")
         if self._is_guessed("key") and not self._has_separate_keys():
             self._drop("key")
@@ -286,13 +322,24 @@ class FieldMap:
         return not all(type(v) is list and len(v) == 2 and v[0] == key for key, v in pairs)
 
     def _reads_have_values(self) -> bool:
-        """Return whether some completion holds in `value` more than its invocation did."""
+        """Return whether a read has a result although `value` already holds what it returned."""
         asked: dict[str, Any] = {}
-        for record in islice(self.source.records, SAMPLE_RECORDS):
+        records = self.source.records[:SAMPLE_RECORDS]
+        written = {
+            str(self.lenient(record, "value"))
+            for record in records
+            if word_of(self.lenient(record, "f")) in WRITING
+        }
+        for record in records:
             process, value = str(self.lenient(record, "process")), self.lenient(record, "value")
-            if self.event_type(record) == "invoke":
+            if self.has_events and self.event_type(record) == "invoke":
                 asked[process] = value
-            elif self.event_type(record) == "ok" and value not in (None, asked.get(process)):
+            elif value is None or self.lenient(record, "result") is None:
+                continue
+            elif self.has_events:
+                if value != asked.get(process):
+                    return True
+            elif word_of(self.lenient(record, "f")) in names.READS and str(value) in written:
                 return True
         return False
 
@@ -300,7 +347,7 @@ class FieldMap:
         what = "table has no column" if self.source.is_table else "file has no field"
         ignored = f"; ignored: {', '.join(self.ignored)}" if self.ignored else ""
         return HistoryError(
-            f"{self.source.path}: the {what} {role}: name it one of "
+            f"{self.source.path}: the {what} {shown_role(role)}: name it one of "
             f"{', '.join(ROLES[role][:5])}, or pass --field NAME={shown_role(role)}{ignored}"
         )
 

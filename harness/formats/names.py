@@ -28,7 +28,7 @@ ROLES: Final = {
                "acked"),
     "transaction": ("transaction", "txn", "tx"),
     "error": ("error", "err", "exception"),
-    "final": ("final",),
+    "final": ("final", "isfinal"),
 }  # fmt: skip
 IGNORE: Final = "ignore"
 TIMES: Final = ("time", "start", "end", "duration")
@@ -54,7 +54,8 @@ _IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status"
 METADATA: Final = frozenset({
     "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
     "how", "debug", "opid", "operationid", "requestid",
-    "traceid", "seq", "line",
+    "traceid", "seq", "line", "version", "revision", "rev", "modrevision", "term", "epoch", "lsn",
+    "retries", "attempt", "attempts",
 })  # fmt: skip
 FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
 # Words that suggest a role without settling it, so that the reader asks the user.
@@ -64,8 +65,9 @@ _SUGGESTED: Final = {
             "database", "namespace", "collection", "queue", "topic", "name"},
     "result": {"value", "val", "result", "res", "answer", "got", "seen", "observed", "read",
                "data", "payload", "output", "reply", "response", "element", "amount", "balance"},
-    "status": {"status", "outcome", "success", "successful", "ok", "code", "rc", "state", "fail",
-               "failed", "failure", "aborted", "timeout", "timed", "error", "applied", "ack"},
+    "status": {"status", "outcome", "success", "successful", "ok", "code", "rc", "state",
+               "applied", "ack"},
+    "error": {"fail", "failed", "failure", "aborted", "timeout", "timed", "error", "err"},
 }  # fmt: skip
 
 INVOCATIONS: Final = frozenset({"invoke", "call", "invocation", "request", "start", "begin"})
@@ -77,6 +79,11 @@ OUTCOMES: Final[dict[str, OpType]] = {
     **dict.fromkeys(("info", "unknown", "timeout", "timed-out", "error"), "info"),
 }
 BOOLEANS: Final = {"true": True, "yes": True, "false": False, "no": False}
+# Text that reports an error, including Redis' error replies such as `READONLY You can't write`.
+ERROR_TEXT: Final = re.compile(
+    r"^[-(]?[A-Z]{3,} |(?i:\b(time.?.?out|err(or)?\b|fail|refus|reset\b|abort|denied|reject"
+    r"|unavailable|unknown\b)|exception)"
+)
 READS: Final = frozenset({"read", "r", "get"})
 STEPS: Final = {
     **dict.fromkeys(READS, "r"),
@@ -125,12 +132,10 @@ def is_metadata(name: str) -> bool:
 
 
 def suggested_role(name: str) -> str | None:
-    """Return `key`, `result` or `status` if the name of an ignored field suggests that role."""
+    """Return `key`, `result`, `status` or `error` if the name of an ignored field suggests it."""
     known = recognize(name)
-    if known is not None:
-        return {"key": "key", "value": "result", "result": "result", "status": "status"}.get(
-            known.role
-        )
+    if known is not None and known.role in ("value", *_SUGGESTED):
+        return "result" if known.role == "value" else known.role
     words = words_of(name.rpartition(".")[2])
     for word in reversed(words):  # the last word is the noun: `account_balance` is a value
         for role, suggesting in _SUGGESTED.items():

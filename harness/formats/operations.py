@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from operator import itemgetter
 from typing import Any, Final
@@ -75,8 +76,10 @@ def _times(row: Row) -> tuple[float, float | None]:
     if start is None:
         raise row.wrong("the operation has no start")
     if "duration" in row.fields.roles and end is None:
-        if row.is_date("start") and not row.fields.units:
-            raise row.wrong("the duration has no unit: end its name with _s, _ms, _us or _ns")
+        units = row.fields.units
+        if (row.is_date("start") or "start" in units) != ("duration" in units):
+            name = row.fields.roles["start" if "duration" in units else "duration"][0]
+            raise row.wrong(f"{name} has no unit: end its name with _s, _ms, _us or _ns")
         duration = row.time("duration")
         end = None if duration is None else start + duration
     if end is not None and end < start:
@@ -89,9 +92,14 @@ def _times(row: Row) -> tuple[float, float | None]:
 def _transactions(rows: Sequence[Row]) -> list[Interval]:
     """Return the transactions whose steps are rows, in the order of their first rows."""
     found: dict[Any, list[Row]] = {}
+    reuses: Counter[Any] = Counter()  # a session may use an id again after its commit
     for row in rows:
         name = row.value("transaction")
-        found.setdefault((row.process, (row.line,) if name is None else str(name)), []).append(row)
+        its = row.process, (row.line,) if name is None else str(name)
+        steps = found.get((its, reuses[its]), [])
+        if len(steps) > 1 and steps[-1].f in _ENDS and row.f not in _ENDS:
+            reuses[its] += 1
+        found.setdefault((its, reuses[its]), []).append(row)
     commits = any(row.f == "commit" for row in rows)
     return [_transaction(steps, commits=commits) for steps in found.values()]
 

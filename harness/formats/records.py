@@ -9,15 +9,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from harness.errors import HistoryError
 from harness.formats import suspects
 from harness.formats.assembly import Assembly
 from harness.formats.events import add_events
 from harness.formats.fields import FieldMap
-from harness.formats.layout import Alternative, FieldOptions, Layout, Parsed, Reading, Source
-from harness.formats.names import word_of
+from harness.formats.layout import FieldOptions, Layout, Parsed, Reading, Source
 from harness.formats.operations import add_operations
 from harness.formats.ordinary import read_ordinary
+from harness.formats.outcomes import unclear_outcomes
 from harness.formats.rows import Row
 from harness.history import NEMESIS, History
 from harness.history.files import uncollected
@@ -28,7 +30,7 @@ def read_records(sources: Sequence[Source], how: Reading) -> Parsed:
     sources = [source for source in sources if source.records] or sources[:1]
     if not sources[0].names and not sources[0].records and not sources[0].is_table:
         return Parsed(History(), Layout())
-    maps = [FieldMap(source, how.options) for source in sources]
+    maps = [FieldMap(source, _options_for(source, sources, how.options)) for source in sources]
     for fields in maps:
         fields.require_roles()
     try:
@@ -39,6 +41,16 @@ def read_records(sources: Sequence[Source], how: Reading) -> Parsed:
     for fields in reversed(maps):
         describe(fields, layout)
     return Parsed(history, layout)
+
+
+def _options_for(source: Source, sources: Sequence[Source], options: FieldOptions) -> FieldOptions:
+    """Return the options without the fields that only the other files of a merge have."""
+
+    def has(its: Source, pair: tuple[str, str]) -> bool:
+        return not {name.lower() for name in its.names}.isdisjoint(map(str.lower, pair))
+
+    fields = (p for p in options.fields if has(source, p) or not any(has(s, p) for s in sources))
+    return replace(options, fields=tuple(fields))
 
 
 def describe(fields: FieldMap, layout: Layout) -> None:
@@ -73,12 +85,13 @@ def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
                         keyed=first.keyed or how.independent)  # fmt: skip
     if merged:
         _check_same_shape(maps)
+        _check_same_units(files)
         _separate_processes(files)
     if files and first.has_events:
         add_events(assembly, files, independent=how.independent)
     elif files:
         add_operations(assembly, files)
-    alternatives = _unclear_outcomes(assembly, [row for rows in files for row in rows])
+    alternatives = [its for rows in files for its in unclear_outcomes(assembly, rows)]
     parsed = assembly.parsed()
     parsed.layout.alternatives += alternatives
     if merged:
@@ -113,6 +126,21 @@ def _check_same_shape(maps: Sequence[FieldMap]) -> None:
             )
 
 
+def _check_same_units(files: Sequence[Sequence[Row]]) -> None:
+    """Raise `HistoryError` if the unit of the times is known for some files but not for others."""
+    by_unit = {}
+    for row, *_ in files:
+        role = "time" if row.fields.has_events else "start"
+        if row.value(role) is not None:
+            by_unit[role in row.fields.units or row.is_date(role)] = row, role
+    if len(by_unit) > 1:
+        row, role = by_unit[False]
+        raise row.wrong(
+            f"--merge: {row.fields.roles[role][0]} has no unit, unlike the times of "
+            f"{by_unit[True][0].fields.source.path}: end its name with _s, _ms, _us or _ns"
+        )
+
+
 def _separate_processes(files: Sequence[Sequence[Row]]) -> None:
     """Prefix processes with their file where clients number their own processes from 0."""
     counts = Counter(process for rows in files for process in {row.process for row in rows})
@@ -127,27 +155,3 @@ def _separate_processes(files: Sequence[Sequence[Row]]) -> None:
     for label, rows in zip(labels, files, strict=True):
         for row in rows:
             row.process = label if row.process is None else f"{label}:{row.process}"
-
-
-def _unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternative]:
-    """Return the other reading of operations that are taken as indeterminate because the file only
-    says that they did not succeed: that they definitely failed."""
-    if not rows or rows[0].fields.roles.keys().isdisjoint(("status", "result")):
-        return []
-    unclear: dict[str, Row] = {}
-    for row in rows:
-        if row.succeeded is False and row.outcome == "info" and row.error is None:
-            unclear.setdefault("status", row)
-        elif row.has_unclear_result:
-            unclear.setdefault("result", row)
-    alternatives = []
-    for role, row in unclear.items():
-        word, name = word_of(row.value(role)), row.fields.roles[role][0]
-        reason = (
-            f"{name} is {word}, which does not say whether the operation took effect: pass "
-            f"--outcome {suspects.quoted(f'{word}=fail')} if it never does, or "
-            f"--outcome {suspects.quoted(f'{word}=info')} if it may"
-        )
-        assembly.note(f"operations whose {name} is {word} are treated as indeterminate")
-        alternatives.append(Alternative(FieldOptions(outcomes=((word, "fail"),)), reason))
-    return alternatives

@@ -7,7 +7,7 @@ from typing import Any, Final, cast
 from harness.errors import HistoryError
 from harness.formats import names
 from harness.formats.answers import WRITING
-from harness.formats.assembly import process_of
+from harness.formats.assembly import LOCKING, process_of
 from harness.formats.fields import FieldMap
 from harness.formats.layout import Record
 from harness.formats.names import word_of
@@ -16,7 +16,7 @@ from harness.history.operations import OpType
 from harness.history.truth import Truth
 
 _SQL: Final = {"select": "read", "update": "write"}
-_NO_ERROR: Final = ("ok", "false", "0", "none", "null", "nil")
+_NO_ERROR: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
 _NUMBERED_BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False}
 _BOOLEAN_FIELDS: Final = ("success", "succeeded", "ok", "committed", "acknowledged", "acked")
 _QUERIES: Final = ("contains", "score")  # models take [argument, result] of these reads
@@ -93,12 +93,16 @@ class Row:
         if kind != "ok":
             other = f", not {kind!r}: pass --outcome {kind}=TYPE to map it" if kind else ""
             raise self.wrong(f"expected an operation with :type invoke, ok, fail or info{other}")
+        if "error" in self.fields.given and self.error:
+            return "info"  # Jepsen's own :error does not overrule :type, but the user's field does
         return self._stated_outcome() or "ok"
 
     @property
     def outcome(self) -> OpType | None:
         """The outcome; None if nothing states it. An error leaves it indeterminate."""
-        return self._stated_outcome() or ("info" if self.error else None)
+        stated = self._stated_outcome()
+        overrules = "error" in self.fields.given and "status" not in self.fields.given
+        return "info" if self.error and (not stated or (overrules and stated == "ok")) else stated
 
     @property
     def succeeded(self) -> bool | None:
@@ -126,26 +130,45 @@ class Row:
                 f"{word!r} is no status: write ok, fail or info, or pass --outcome {word}=ok, "
                 f"{word}=fail or {word}=info"
             )
-        if outcome in (None, "ok") and f in WRITING:
-            result = word_of(self.value("result"))
-            if f == "cas" and result == "false":
-                return "fail"
-            if result in self.fields.outcomes or result in names.OUTCOMES:
-                return cast(OpType, self.fields.outcomes.get(result) or names.OUTCOMES[result])
-            if self.has_unclear_result:
-                return "info"
-        return outcome
+        if outcome not in (None, "ok"):
+            return outcome
+        result = word_of(self.value("result"))
+        if result in self.fields.outcomes and self._is_result_a_status:
+            return cast(OpType, self.fields.outcomes[result])
+        if f == "cas" and result == "false":
+            return "fail"
+        if f in WRITING and result in names.OUTCOMES:
+            return names.OUTCOMES[result]
+        return "info" if self.has_unclear_result else outcome
+
+    @property
+    def is_update(self) -> bool:
+        return word_of(self.f) in WRITING or word_of(self.f) in LOCKING
+
+    @property
+    def _is_result_a_status(self) -> bool:
+        """Whether the result may say how the operation ended, rather than what it read."""
+        result = self.value("result")
+        return self.is_update or (type(result) is str and result not in self.fields.written_texts)
 
     @property
     def has_unclear_result(self) -> bool:
-        """Whether a write returned false or an error reply, and so may not have taken effect."""
-        result, f = self.value("result"), word_of(self.f)
-        if f not in WRITING or f == "cas" or word_of(result) in self.fields.outcomes:
+        """Whether the result is an error message, or says that an update may not have happened."""
+        result = self.value("result")
+        if result is None or word_of(result) in self.fields.outcomes or self.is_export:
             return False
-        if self.fields.roles.get("result") == ("returned",) and self.fields.has_events:
-            return False  # `harness export` writes the result of a successful operation there
-        is_error = type(result) is str and result.lstrip("-(").lower().startswith("err")
-        return result is Truth.NO or is_error
+        if type(result) is str:
+            return self._is_result_a_status and names.ERROR_TEXT.search(result) is not None
+        if word_of(self.f) == "cas":  # 0 may count updated rows, or be the previous value
+            return type(result) is int and result == 0
+        return self.is_update and result is Truth.NO
+
+    @property
+    def is_export(self) -> bool:
+        """Whether the result is that of a successful operation, as `harness export` writes it."""
+        fields = self.fields
+        is_event = fields.has_events and not fields.source.is_table
+        return is_event and fields.roles.get("result") == ("returned",)
 
     def time(self, role: str) -> float | None:
         """Return a time, in nanoseconds if its unit is known; None if the field is empty."""
@@ -157,8 +180,8 @@ class Row:
         number = time_of(given)
         if number is None:
             raise self.wrong(
-                f"{given!r} is no time: write 2024-05-17 09:30:00.250, another date that can only "
-                "mean one day, or a number"
+                f"{str(given)!r} is no time: write 2024-05-17 09:30:00.250, another date that "
+                "can only mean one day, or a number"
             )
         unit = self.fields.units.get(role)
         return number if unit is None or self.is_date(role) else round(number * unit)
@@ -171,6 +194,9 @@ class Row:
         key = self.value("key")
         if key is None:
             raise self.wrong(f"the row has no key in {' or '.join(self.fields.roles['key'])}")
+        if type(key) is float and not key.is_integer() and self.fields.source.is_table:
+            text = next(self.record[n] for n in self.fields.roles["key"] if self.record.get(n))
+            return key if text.strip() == str(key) else text.strip()  # 1.10 is not the key 1.1
         return str(key) if type(key) in (list, dict) and not self.fields.source.is_table else key
 
     def argument(self) -> Any:
@@ -193,7 +219,7 @@ class Row:
         if f in names.READS:
             # Beside a result field, the value of a read is only its argument, or a placeholder.
             return value if result is None else result
-        if value is None and (f not in WRITING or word_of(result) not in names.OUTCOMES):
+        if value is None and not self.is_update:
             return result
         is_answer = type(value) is list and type(result) is list and f == "txn"
         return result if is_answer else value

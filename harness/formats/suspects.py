@@ -7,10 +7,9 @@ the alternative gives another result. A field that is only noise then costs the 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from itertools import groupby, islice, pairwise
-from shlex import quote as quoted
+from shlex import quote
 from typing import Any, Final, NamedTuple
 
 from harness.formats import names
@@ -20,13 +19,10 @@ from harness.formats.layout import Alternative, FieldOptions, Record
 from harness.formats.names import word_of
 from harness.formats.times import time_of
 
-__all__ = ["examine", "quoted"]
-
 # A longer history of several keys is not valid as one object by accident.
 MAX_ACCIDENTALLY_VALID_OPS: Final = 50
 # The share of reads that must return a value that was written under the same candidate key.
 MIN_KEY_AGREEMENT: Final = 0.8
-_ERROR_TEXT: Final = re.compile(r"time.?.?out|err|fail|refus|reset|abort|exception|unknown")
 _NOUNS: Final = {"key": "a key", "result": "a value", "status": "an outcome", "error": "an error",
                  "process": "a process", "time": "a time", "transaction": "a transaction",
                  "type": "an event type"}  # fmt: skip
@@ -53,6 +49,8 @@ def examine(fields: FieldMap) -> tuple[list[Alternative], list[str]]:
         if suggested is not None:
             warnings.append(_reason(fields, name, suggested))
         for role, fits in _TESTS.items():
+            if role == "key" and suggested not in (None, "key"):
+                continue
             if fits(column, role == suggested):
                 by_contents = role == "key" and suggested != "key"
                 alternatives.append(
@@ -74,10 +72,10 @@ def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], .
 
 
 def _reason(fields: FieldMap, name: str, role: str) -> str:
-    use = " ".join(f"--field {quoted('='.join(pair))}" for pair in _mapping(fields, name, role))
+    use = " ".join(f"--field {quote('='.join(pair))}" for pair in _mapping(fields, name, role))
     return (
         f"the field {name} is ignored but looks like {_NOUNS[role]}: pass {use} to use it, or "
-        f"--field {quoted(f'{name}={names.IGNORE}')}"
+        f"--field {quote(f'{name}={names.IGNORE}')}"
     )
 
 
@@ -165,7 +163,7 @@ class _Column:
             return False  # the field divides no key further
         if named:
             return True
-        if not self._is_label or len(set(keys)) == len(keys) > 2:
+        if "key" in self._roles or not self._is_label or len(set(keys)) == len(keys) > 2:
             return False
         pairs = list(zip(keys, self._operations, strict=True))
         written = {(key, atom) for key, op in pairs for atom in self._written(op)}
@@ -200,31 +198,39 @@ class _Column:
     def fits_status(self, named: bool) -> bool:
         is_boolean = self.distinct <= names.BOOLEANS.keys() | {"0", "1"}
         if self._fields.has_events or "status" in self._roles:
-            # The outcome is stated already, so only a field that names a failure can overrule it.
-            return named and self.distinct <= names.OUTCOMES.keys()
+            # The outcome is stated already, so only a field named like a status can overrule it.
+            words = {word_of(value) for value in self._of_successes()} - {""}
+            doubtful = {w for w in words if names.OUTCOMES.get(w) != "ok" and w[:2] != "20"}
+            varies = len(set(map(word_of, self._of_successes()))) > 1
+            return named and bool(doubtful) and (varies or doubtful <= names.OUTCOMES.keys())
         if self.distinct <= names.OUTCOMES.keys():
             return True
-        if self._means_failure:
+        if names.suggested_role(self._name) == "error":
             return False
         varies = len(self.distinct) > 1 or None in self.values
         return varies and (named or (is_boolean and self.distinct.isdisjoint("01")))
 
-    @property
-    def _means_failure(self) -> bool:
-        failures = {"fail", "failed", "failure", "aborted", "timeout", "timed", "error", "err"}
-        return not failures.isdisjoint(names.words_of(self._name))
+    def _of_successes(self) -> list[Any]:
+        """Return the values of the field for the operations that the file says are ok."""
+        fields = self._fields
+
+        def is_ok(record: Record) -> bool:
+            if fields.has_events:
+                return fields.event_type(record) in ("ok", *names.COMPLETIONS)
+            return names.OUTCOMES.get(word_of(fields.lenient(record, "status")), "ok") == "ok"
+
+        return [v for op, v in zip(self._operations, self.values, strict=True) if is_ok(op.last)]
 
     def fits_error(self, named: bool) -> bool:
-        if self._fields.has_events:
-            return False
-        if self._means_failure:
-            return any(self.values)
-        if "status" in self._roles or "error" in self._roles or all(self.values):
+        if named:
+            return any(self._of_successes())
+        if self._fields.has_events or "status" in self._roles or "error" in self._roles:
             return False
         if self._name.lower().removesuffix("s") in names.FREE_TEXT:
-            return any(map(_ERROR_TEXT.search, self.distinct))
+            return any(map(names.ERROR_TEXT.search, self.distinct))
         are_texts = all(type(value) is str for value in self.values if value)
-        return any(self.values) and (are_texts or self.distinct <= names.BOOLEANS.keys())
+        is_sparse = any(self.values) and not all(self.values)
+        return is_sparse and (are_texts or self.distinct <= names.BOOLEANS.keys())
 
     def fits_type(self, named: bool) -> bool:
         return not self._fields.has_events and not self.distinct.isdisjoint(names.INVOCATIONS)

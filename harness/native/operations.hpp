@@ -331,8 +331,9 @@ class Operations {
       nil_reads++;
       return;
     }
-    if (is_read || its.asked == its.answered || is(its.asked, "null")) return;
-    if (!its.asked.starts_with("[[") || is_nothing || how_.keyed) throw Unusual();
+    bool has_steps = its.asked.starts_with("[[");  // a read-only transaction may be named read
+    if ((is_read && !has_steps) || its.asked == its.answered || is(its.asked, "null")) return;
+    if (!has_steps || is_nothing || how_.keyed) throw Unusual();
     check_steps(its.asked, its.answered);
   }
 

@@ -213,7 +213,7 @@ def test_a_text_of_keys_and_values(tmp_path: Path, capsys: pytest.CaptureFixture
         ("a.json", '[{"type"', "a.json: not JSON"),
         ("a.log", "nothing", "expected lines like"),
         ("a.log", "INFO  jepsen.util - 0\t:invoke\t:write\t(", "a.log:1: '\\(' is not a value"),
-        ("a.txt", "{:process 0}", "a.txt: the file has no field f"),
+        ("a.txt", "{:process 0}", "a.txt: the file has no field operation"),
         ("a.jsonl", "x\n", "a.jsonl:1: not an operation"),
     ],
 )  # fmt: skip

@@ -106,6 +106,8 @@ def test_tables_without_clients_are_merged_and_errors_name_their_file(tmp_path, 
     (tmp_path / "a.csv").write_text("op,value,start_ms,end_ms\nwrite,1,0,5\nread,1,20,25\n")
     (tmp_path / "b.csv").write_text("op,value,start_s,end_s\nwrite,2,0.010,0.012\n")
     assert check(capsys, "--merge", tmp_path)[0] == 1
+    (tmp_path / "b.csv").write_text("op,value,start,end\nwrite,2,10,12\n")
+    assert "start has no unit" in check(capsys, "--merge", tmp_path)[1]
     (tmp_path / "b.csv").write_text("op,value,start_s,end_s\nwrite,2,soon,0.012\n")
     assert "b.csv:2: 'soon' is no time" in check(capsys, "--merge", tmp_path)[1]
 

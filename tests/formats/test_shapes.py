@@ -162,6 +162,67 @@ def test_a_remark_is_suspect_only_if_it_reads_like_an_error(check, remark, code)
     assert check(text, name="h.csv")[0] == code
 
 
+WITH_RESULT = "client,op,value,result,start,end"
+
+
+@pytest.mark.parametrize(
+    ("header", "rows", "model", "code"),
+    [
+        # Replies that are errors, not values or acknowledgements.
+        (WITH_RESULT, "a,write,1,OK,0,1 b,read,,1,4,5 b,read,,timeout,6,7", "register", 0),
+        (WITH_RESULT, "a,write,1,OK,0,1 a,write,2,refused,2,3 b,read,,1,4,5", "register", 0),
+        (WITH_RESULT, "a,write,error,,0,1 a,write,2,,2,3 b,read,,error,4,5", "register", 1),
+        (WITH_RESULT, "a,write,1,true,0,1 b,read,1,true,4,5", "register", 0),
+        (WITH_RESULT, "a,acquire,,true,0,1 b,acquire,,false,4,5", "mutex", 0),
+        (WITH_RESULT, "a,add,,1,0,1 b,read,,1,4,5", "counter", 254),
+        (WITH_RESULT, "a,SET,1,OK,0,1 a,DEL,,1,2,3 b,GET,,(nil),4,5", "register", 0),
+        ("op,old,value,result,start,end", "write,,1,,0,1 cas,1,2,0,2,3 read,,,1,4,5",
+         "cas-register", 0),
+        ("op,old,value,result,start,end", "write,,1,,0,1 cas,1,2,0,2,3 read,,,2,4,5",
+         "cas-register", 2),
+        ("op,value,start,end,err", "write,1,0,1,<nil> write,2,2,3,- read,1,4,5,no", "register", 1),
+        # A version follows the value as a key would, and must not hide a stale read.
+        ("op,value,start,end,version", "write,1,0,1,1 write,2,2,3,2 read,1,4,5,1", "register", 1),
+        ("op,key,value,start,end", "write,1.1,1,0,1 write,1.10,2,2,3 read,1.1,1,4,5",
+         "register", 0),
+        ("op,value,start,latency_ms", "write,1,100,5 write,2,101,5 read,1,103,5", "register", 254),
+        ("op,value,start_s,latency_ms", "write,1,100,5 write,2,101,5 read,1,103,5", "register", 1),
+        ("session,txn,op,key,value", "1,1,w,x,1 1,1,commit 1,1,w,x,2 1,1,rollback 2,1,r,x,1 "
+         "2,1,commit", "serializable", 0),
+    ],
+)  # fmt: skip
+def test_cells_that_are_easy_to_misread(check, header, rows, model, code):
+    assert check(table(*rows.split(), header=header), model=model, name="h.csv")[0] == code
+
+
+@pytest.mark.parametrize(
+    ("field", "options"),
+    [
+        ({"status": 503}, ["--field", "status=status", "--outcome", "503=info"]),
+        ({"timed_out": True}, ["--field", "timed_out=error"]),
+    ],
+)
+@pytest.mark.parametrize("end", ["ok", "return"])
+def test_a_field_that_contradicts_the_event_type_is_named(check, field, options, end):
+    events = [event("invoke", 0, "write", 1), event("ok", 0, "write", 1),
+              event("invoke", 0, "write", 2), event("ok", 0, "write", 2, **field),
+              event("invoke", 0, "read"), event("ok", 0, "read", 1)]  # fmt: skip
+    events = [each | {"type": each["type"].replace("ok", end)} for each in events]
+    code, printed = check(events)
+    assert code in (2, 254)
+    assert ("--outcome 503=" if code == 254 else " ".join(options[:2])) in printed
+    assert check(events, *options)[0] == 0
+
+
+@pytest.mark.parametrize("ending", [{"finish": 3}, {"latency": 1}])
+def test_records_may_name_their_end_in_different_ways(check, ending):
+    assert check([
+        {"op": "write", "value": 1, "start": 0, "end": 1},
+        {"op": "write", "value": 2, "start": 2, **ending},
+        {"op": "read", "value": 1, "start": 4, "end": 5},
+    ])[0] == 1  # fmt: skip
+
+
 def test_a_row_with_too_many_cells_is_refused(check):
     code, printed = check(
         table("a,cas,0,5,[1,2]", header="client,op,start,end,value"), name="h.csv"

@@ -100,14 +100,14 @@ def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("client,value,start,end\n", "no column f: name it one of f, op"),
+        ("client,value,start,end\n", "no column operation: name it one of f, op"),
         ("op,value,start\nread,1,2\n", "no column end: "),
         ("session,txn,op,value\n", "no column key: "),
         ("time,type,op,value\n", "no column process: "),
         ("op,value\n", "no column process: "),
         ("time,client,tx,type,op,key,value\n", "can't be both an event and a step"),
-        ("1,2,3\n", "no column f: "),
-        ("", "no column f: "),
+        ("1,2,3\n", "no column operation: "),
+        ("", "no column operation: "),
     ],
 )
 def test_a_missing_column_is_named(tmp_path: Path, text: str, why: str) -> None:
