@@ -207,7 +207,7 @@ def test_a_field_that_contradicts_the_event_type_is_named(check, field, options,
     events = [event("invoke", 0, "write", 1), event("ok", 0, "write", 1),
               event("invoke", 0, "write", 2), event("ok", 0, "write", 2, **field),
               event("invoke", 0, "read"), event("ok", 0, "read", 1)]  # fmt: skip
-    events = [each | {"type": each["type"].replace("ok", end)} for each in events]
+    events = [each | {"type": end} if each["type"] == "ok" else each for each in events]
     code, printed = check(events)
     assert code in (2, 254)
     assert ("--outcome 503=" if code == 254 else " ".join(options[:2])) in printed
