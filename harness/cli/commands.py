@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import sys
@@ -76,7 +77,14 @@ class Commands(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        module = importlib.import_module(f"harness.cli.{COMMANDS[cmd_name][0]}")
+        # Imports create many objects and no garbage, so collections would only delay the start.
+        collects = gc.isenabled()
+        gc.disable()
+        try:
+            module = importlib.import_module(f"harness.cli.{COMMANDS[cmd_name][0]}")
+        finally:
+            if collects:
+                gc.enable()
         command: click.Command = module.command
         return command
 

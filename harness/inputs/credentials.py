@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import ssl
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from harness.errors import UsageError
 from harness.inputs.addresses import Given, is_socket
+
+if TYPE_CHECKING:
+    import ssl
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,6 +28,8 @@ class Credentials:
 
     def context(self) -> ssl.SSLContext:
         """Return how to speak TLS to the servers. Raises OSError for files that are not right."""
+        import ssl  # here, as loading OpenSSL slows down every command that needs no TLS
+
         made = ssl.create_default_context(cafile=self.tls_ca)
         made.check_hostname = not self.any_name
         if self.tls_cert is not None:
