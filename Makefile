@@ -1,5 +1,7 @@
-# make run: set up and run the main job. make test: set up and pass the tests, in five minutes.
-# make test-all: all tests. make check: lint and types.
+# make run: set up and run the main job. make check: lint and types.
+# make test: unit and simulated tests, and a smoke test on real servers.
+# make test-all: also real servers, containers, SSH, browsers and packaging.
+# make nightly: explore with fresh seeds.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -7,15 +9,15 @@ BIN := $(VENV)/bin
 run: $(VENV)/installed
 	$(BIN)/harness run --target memorydb --nemesis partition
 
-# The cases of each test that fit in its budget (tests/support/costs.py), in as many processes as
-# conftest.py says; tests of one group run in one of them. A process that dies ends the tests.
-PYTEST := $(BIN)/python -m pytest --numprocesses=auto --dist=loadgroup --max-worker-restart=0
+# Tests of one group (conftest.py) run in one process. A process that dies ends the tests.
+PYTEST := $(BIN)/python -m pytest --dist=loadgroup --max-worker-restart=0
+CPUS := $(shell getconf _NPROCESSORS_ONLN)
 test: $(VENV)/installed-test
-	$(PYTEST) -m 'not slow and not build and not soak'
-	@echo "make test-all runs the others, too"
+	$(PYTEST) --numprocesses=$(CPUS) -m '(smoke or not (real or build)) and not soak'
 
+# Tests of real systems mostly wait, so there are two processes for each CPU.
 test-all: test
-	$(PYTEST) -m '(slow or build) and not soak'
+	$(PYTEST) --numprocesses=$$((2 * $(CPUS))) -m '(real or build) and not (smoke or soak)'
 
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .

@@ -15,22 +15,32 @@ from hypothesis import HealthCheck, settings
 
 from harness.binaries import find_server, version_of, wheel_binaries
 from harness.errors import UsageError
+from tests.support.exploration import EXPLORING, SEED, amount
 
 if TYPE_CHECKING:
     from selenium import webdriver
 
 # Child processes inherit it, which tells them from those of a test run at the same time.
 os.environ["HARNESS_TESTS"] = str(os.getpid())
-pytest_plugins = ("tests.support.costs", "tests.support.deadline", "tests.support.left_out")
-# The same cases each time, and a busy machine is no failure.
+pytest_plugins = ("tests.support.deadline", "tests.support.left_out")
+# The same examples each time, except at night. A busy machine is no failure.
 settings.register_profile(
-    "harness", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "harness",
+    derandomize=not EXPLORING,
+    max_examples=amount(100),
+    database=None,
+    print_blob=True,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("harness")
-SHARED_HISTORIES = Path(__file__).resolve().parents[2] / "shared" / "histories"
-
 
 ROOT = Path(__file__).resolve().parents[1]
+# Histories of other projects. They are not part of this one, and their tests skip without them.
+SHARED_HISTORIES = Path(
+    os.environ.get("HARNESS_PUBLIC_HISTORIES") or ROOT.parent / "shared" / "histories"
+)
+NO_PUBLIC_HISTORIES = f"no public histories in {SHARED_HISTORIES}: set HARNESS_PUBLIC_HISTORIES"
 # Files of tools: caches, virtual environments, build results.
 TOOLS = ("__pycache__", ".git", ".venv", ".pytest_cache", ".hypothesis", ".mypy_cache",
          ".ruff_cache", "build", "dist")  # fmt: skip
@@ -74,15 +84,16 @@ GROUPS = {
 }  # fmt: skip
 
 
+@pytest.hookimpl(tryfirst=True)  # before -m selects tests, and before xdist reads the groups
 def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
     for item in items:
         for fixture in GROUPS.keys() & set(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.xdist_group(GROUPS[fixture]))
+            item.add_marker("build" if fixture == "built" else "real")
 
 
-def pytest_xdist_auto_num_workers() -> int:
-    """Twice as many as processors: tests of real systems mostly wait."""
-    return 2 * (os.cpu_count() or 1)
+def pytest_report_header() -> list[str]:
+    return [f"exploring: repeat this run with HARNESS_SEED={SEED}"] if EXPLORING else []
 
 
 def require(present: object, reason: str) -> None:

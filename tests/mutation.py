@@ -38,8 +38,8 @@ import coverage
 from tests.support.mutate import Mutant, mutants
 
 ROOT = Path(__file__).resolve().parents[1]
-QUICK = "not slow and not build and not soak"
-OTHERS = "slow and not build and not soak"
+QUICK = "(smoke or not (real or build)) and not soak"
+OTHERS = "real and not (smoke or build or soak)"
 SETTINGS = """[run]
 source_pkgs = harness, targets
 data_file = {folder}/coverage/data

@@ -94,7 +94,7 @@ def error_of(text: str) -> str:
     return ""
 
 
-@settings(derandomize=True, max_examples=500)
+@settings(max_examples=500)
 @given(st.text("xq7:/@ ,;?#%[]a", max_size=8), st.text(":/@ ,;?#%[]a1", max_size=12))
 def test_no_error_shows_a_part_of_a_password(before: str, after: str) -> None:
     for scheme in ("redis", "rediss", "unix", "http"):
@@ -109,7 +109,7 @@ PATHS = st.text(st.characters(codec="utf-8", exclude_characters="/\0"), min_size
 )
 
 
-@settings(derandomize=True, max_examples=300)
+@settings(max_examples=300)
 @given(st.lists(st.tuples(HOSTS, PORTS) | PATHS, min_size=1, max_size=4))
 def test_addresses_that_are_written_out_are_read_as_they_were(
     addresses: list[tuple[str, int]],

@@ -29,7 +29,7 @@ TEXTS = st.lists(st.sampled_from(PIECES) | st.characters(), max_size=8).map("".j
 
 
 @given(st.lists(st.builds(Styled, TEXTS, st.sampled_from([None, "red"])) | TEXTS, max_size=3))
-@settings(derandomize=True, deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=150)
 def test_a_line_holds_nothing_that_is_obeyed(parts: list[str | Styled]) -> None:
     line = CODES.sub("", as_line(*parts))
     assert len(line.splitlines()) <= 1
@@ -76,7 +76,6 @@ def test_a_printed_command_can_be_pasted() -> None:
 
 
 @given(TEXTS)
-@settings(derandomize=True, deadline=None)
 def test_json_keeps_its_values(text: str) -> None:
     printed: list[str] = []
     with pytest.MonkeyPatch.context() as patched:

@@ -1,4 +1,4 @@
-"""Public recorded histories with known verdicts, read from ../shared/histories if it exists."""
+"""Public recorded histories with known verdicts, read from HARNESS_PUBLIC_HISTORIES."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from harness.models.register import CasRegister
 from harness.models.set import Set
 from harness.models.text import Text
 from harness.models.transactions import Transactions
-from tests.conftest import SHARED_HISTORIES
+from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 OURS = {
@@ -58,7 +58,7 @@ def cases() -> list[dict]:
             if e["format"] in OURS and model_of(e) and e["expected_valid"] is not None]  # fmt: skip
 
 
-@pytest.mark.skipif(not MANIFEST.exists(), reason="no public histories in ../shared/histories")
+@pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 def test_there_are_histories_of_both_kinds() -> None:
     assert {c["expected_valid"] for c in cases()} == {True, False}
     assert len(cases()) > 100

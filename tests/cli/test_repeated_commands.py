@@ -84,7 +84,7 @@ OPTIONS = [
 ]  # fmt: skip
 
 
-@settings(derandomize=True, max_examples=150, deadline=None)
+@settings(max_examples=150, deadline=None)
 @given(st.tuples(*OPTIONS))
 def test_the_printed_command_gives_the_same_specification(options: tuple[list[str], ...]) -> None:
     words = [word for each in options for word in each]

@@ -115,7 +115,7 @@ def test_an_exported_history_has_the_same_verdict(
     found = set()
 
     @given(histories(operations))
-    @settings(derandomize=True, max_examples=40, deadline=None)
+    @settings(max_examples=40, deadline=None)
     def check(ops: list[Op]) -> None:
         with tempfile.TemporaryDirectory() as folder:
             path = exported(ops, Path(folder), name)

@@ -16,7 +16,7 @@ from harness.errors import HistoryError
 from harness.formats import FORMATS, edn, jepsen, porcupine
 from harness.history import History
 from harness.native import _core
-from tests.conftest import SHARED_HISTORIES
+from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 DATA = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text() | st.floats(allow_nan=False,
@@ -280,7 +280,7 @@ def test_the_quick_reader_of_edn_returns_the_same_or_nothing() -> None:
 def test_both_readers_of_edn_return_the_same_histories(monkeypatch: pytest.MonkeyPatch) -> None:
     files = sorted(SHARED_HISTORIES.rglob("*.edn"))
     if not files:
-        pytest.skip("no public histories in ../shared/histories")
+        pytest.skip(NO_PUBLIC_HISTORIES)
     quick = 0
     for path in [path for path in files if path.stat().st_size < 300_000]:
         for how in ({}, {"independent": True}, {"nil_is_a_value": True}):

@@ -19,7 +19,7 @@ from harness.formats.scanned import Dialect, Scanned, scan
 from harness.history import History, Op, encode
 from harness.history.columns import columns_of
 from tests.checkers.isolation import stores
-from tests.conftest import SHARED_HISTORIES
+from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 FILES = [
     path
@@ -40,7 +40,7 @@ def both(path: Path, *, drops_nil: bool) -> tuple[History, Scanned] | None:
         return None
 
 
-@pytest.mark.skipif(not FILES, reason="no public histories in ../shared/histories")
+@pytest.mark.skipif(not FILES, reason=NO_PUBLIC_HISTORIES)
 def test_public_histories_are_scanned_as_they_are_read() -> None:
     count = 0
     for path in FILES:

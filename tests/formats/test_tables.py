@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import run_command
@@ -216,7 +216,6 @@ TIMES = st.tuples(st.integers(0, 2), st.integers(0, 6), st.integers(0, 3))
 
 
 @given(st.lists(TIMES, max_size=8))
-@settings(derandomize=True)
 def test_operations_follow_each_other_only_if_their_times_show_it(
     found: list[tuple[int, int, int]],
 ) -> None:

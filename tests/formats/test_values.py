@@ -9,7 +9,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import run_command
@@ -132,13 +132,11 @@ def test_a_field_that_no_checker_needs_may_have_any_form(tmp_path: Path, printed
 
 
 @given(VALUES)
-@settings(derandomize=True)
 def test_a_value_in_a_cell_is_read_back(value: Any) -> None:
     assert cells.read(cells.write(value)) == value
 
 
 @given(VALUES)
-@settings(derandomize=True)
 def test_a_value_in_edn_is_read_back_with_its_type(value: Any) -> None:
     ((_, read),) = edn.read(edn.write(value))
     assert read == value
@@ -204,7 +202,6 @@ STEP = st.lists(st.sampled_from(["r", "w", "append", 1, None, []]), max_size=4)
 
 @given(st.sampled_from(["txn", "cas", "write", "read"]), VALUES | st.lists(STEP | VALUES),
        VALUES | st.lists(STEP | VALUES), st.booleans())  # fmt: skip
-@settings(derandomize=True)
 def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: bool) -> None:
     found = answer(f, asked, value, keyed=keyed)
     assert found.value in (value, asked) or value is None or keyed
@@ -212,7 +209,6 @@ def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: b
 
 
 @given(VALUES | st.lists(STEP | VALUES), VALUES | st.lists(STEP | VALUES))
-@settings(derandomize=True, deadline=None)
 def test_both_ways_through_a_file_compare_alike(asked: Any, value: Any) -> None:
     ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},
            {"type": "ok", "process": 0, "f": "txn", "value": value}]  # fmt: skip

@@ -70,7 +70,7 @@ class Database:
         )
 
 
-@settings(max_examples=60, deadline=None, derandomize=True)
+@settings(max_examples=60, deadline=None)
 @given(
     st.lists(
         WORDS | st.tuples(st.lists(WORDS, min_size=1, max_size=3), st.booleans()), max_size=12

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT, SHARED_HISTORIES, require
+from tests.conftest import NO_PUBLIC_HISTORIES, ROOT, SHARED_HISTORIES, require
 
 TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 # What makes each of them brief.
@@ -103,7 +103,7 @@ def test_a_benchmark_prints_its_figures(script: str, nothing_left: Path) -> None
     if script == "growth.py":
         require(importlib.util.find_spec("matplotlib"), "matplotlib is not installed")
     if script == "porcupine_data.py" and not TEST_DATA.exists():
-        pytest.skip("no public histories in ../shared/histories")
+        pytest.skip(NO_PUBLIC_HISTORIES)
     more = [str(nothing_left / "growth.svg")] if script == "growth.py" else []
     done = subprocess.run(
         [sys.executable, ROOT / "benchmarks" / script, *BRIEFLY[script], *more],

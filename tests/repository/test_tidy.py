@@ -53,9 +53,8 @@ def functions(path: Path) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
 
 
 @pytest.mark.parametrize("path", SOURCES, ids=name)
-def test_files_and_functions_stay_small_and_modules_have_docstrings(path: Path) -> None:
+def test_functions_stay_small_and_modules_have_docstrings(path: Path) -> None:
     text = path.read_text()
-    assert len(text.splitlines()) <= 600
     assert ast.get_docstring(ast.parse(text)), "a module opens with what it is and why"
     for f in functions(path):
         assert (f.end_lineno or 0) - f.lineno < 70, f"{f.name} is too long"

@@ -24,7 +24,7 @@ def reply(values: Values, number: int) -> str:
 sizes = st.one_of(st.none(), st.integers(0, 300), st.sampled_from([10_000, 1_000_000]))
 
 
-@settings(derandomize=True, max_examples=100, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(seed=st.integers(0, 9), size=sizes, number=st.integers(-5, 10**9))
 def test_a_value_is_mapped_back_to_its_number(seed: int, size: int | None, number: int) -> None:
     values = Values(seed, size)
@@ -35,7 +35,7 @@ def test_a_value_is_mapped_back_to_its_number(seed: int, size: int | None, numbe
         assert len(answered) == max(size, len(str(number)))
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(max_examples=200, deadline=None)
 @given(
     number=st.sampled_from([n for n in range(PERIOD) if isinstance(VALUES.stored(n), bytes)]),
     place=st.integers(0, 10**6),

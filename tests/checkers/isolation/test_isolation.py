@@ -22,7 +22,7 @@ from harness.history import History, Op
 from harness.models.register import Register
 from tests.checkers.isolation import runs, stores
 from tests.checkers.isolation.definitions import drawn, history, holds
-from tests.conftest import SHARED_HISTORIES
+from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 WEAK = ("strong-session-read-committed", "read-atomic", "causal")  # as AWDIT defines them
@@ -226,7 +226,7 @@ def weak_cases() -> list[dict]:
             if e["format"].startswith(("awdit", "plume", "polysi"))]  # fmt: skip
 
 
-@pytest.mark.skipif(not MANIFEST.exists(), reason="no public histories in ../shared/histories")
+@pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 def test_there_are_public_histories() -> None:
     assert len(weak_cases()) > 10
 

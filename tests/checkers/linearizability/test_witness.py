@@ -31,7 +31,7 @@ from harness.models.set import Set
 from harness.models.text import Text
 from harness.models.transactions import Transactions
 from harness.registry import load
-from tests.conftest import SHARED_HISTORIES
+from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 from tests.support.brute_force import linearizable as brute_force
 from tests.support.brute_force import random_history
 from tests.support.model_cases import CASES
@@ -260,9 +260,7 @@ def test_a_linearizable_history_has_no_refuted_window(
     assert refuted > 20
 
 
-@pytest.mark.skipif(
-    not SHARED_HISTORIES.exists(), reason="no public histories in ../shared/histories"
-)
+@pytest.mark.skipif(not SHARED_HISTORIES.exists(), reason=NO_PUBLIC_HISTORIES)
 def test_the_history_that_porcupine_does_not_explain() -> None:
     path = SHARED_HISTORIES / "porcupine/test_data/kv/c50-bad.txt"
     recorded, _ = FORMATS["kv"].read(path, False, True)

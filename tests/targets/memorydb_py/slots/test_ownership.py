@@ -27,7 +27,7 @@ def among(ranges):
 steps = st.tuples(st.sampled_from(["add", "remove", "note"]), st.lists(ranges(), max_size=2))
 
 
-@settings(max_examples=25, deadline=None, derandomize=True)
+@settings(max_examples=25, deadline=None)
 @given(st.lists(steps, max_size=6), st.lists(ranges(), min_size=1, max_size=2))
 def test_it_owns_what_it_took_and_did_not_give_away(steps, asked):
     slots, owned, moves = Ownership(), set(), {}

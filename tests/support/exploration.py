@@ -1,0 +1,29 @@
+"""Fixed seeds for the tests that gate a change, and fresh seeds for `make nightly`.
+
+A gate must give the same result every time, so `seeds` counts from 0. `make nightly` sets
+HARNESS_SEED to a random number, and the same tests then try more seeds that nobody has seen.
+"""
+
+import os
+
+import pytest
+
+SEED = int(os.environ["HARNESS_SEED"]) if os.environ.get("HARNESS_SEED") else None
+EXPLORING = SEED is not None
+NIGHTLY_FACTOR = 5
+
+
+def amount(usual, nightly=None):
+    """Return how many rounds, operations or examples a test uses."""
+    return (nightly or NIGHTLY_FACTOR * usual) if EXPLORING else usual
+
+
+def seeds(count, nightly=None):
+    """Return the seeds of a property that must hold for every seed."""
+    first = SEED or 0
+    return range(first, first + amount(count, nightly))
+
+
+def soak(*values, **options):
+    """Return a case for `pytest.mark.parametrize` that only `make nightly` runs."""
+    return pytest.param(*values, marks=pytest.mark.soak, **options)
