@@ -12,6 +12,7 @@ from harness.clients import ConnectFailed, RedisConnection
 from harness.clients.turns import AT_ONCE, Turns
 from harness.history import read_history
 from tests.conftest import server
+from tests.simulation.worlds import world
 from tests.test_runs import run
 
 
@@ -36,7 +37,7 @@ def test_a_few_connect_at_the_same_time_to_each_node() -> None:
         opened = [turns.open(n, cast(Any, c), 10) for _ in range(100) for n, c in nodes.items()]
         await asyncio.gather(*opened)
 
-    asyncio.run(scenario())
+    world().run(scenario())
     assert [(c.most, c.done) for c in nodes.values()] == [(AT_ONCE, 100)] * 2
 
 
@@ -57,7 +58,7 @@ def test_who_waits_in_vain_was_not_connected_and_leaves_the_turn_to_others() -> 
         await asyncio.gather(*before)
         await turns.open("n1", hanging, 0.01)
 
-    asyncio.run(scenario())
+    world().run(scenario())
 
 
 @pytest.mark.real

@@ -26,6 +26,7 @@ from harness.nemesis.system import System
 from harness.running.plan import incompatible, take_kinds
 from harness.topology import Shard, Topology
 from tests.extensions.reset import Reset
+from tests.simulation.worlds import world
 from tests.support.simulator import invocations, simulate
 
 node_lists = st.integers(2, 9).map(lambda n: [f"n{i}" for i in range(1, n + 1)])
@@ -594,4 +595,4 @@ def test_a_fault_on_the_primary_waits_for_an_election(monkeypatch: pytest.Monkey
         assert s.env.dead == {"n2"}
         assert began.time >= 0.09 * NANOS, "it is told after the election"
 
-    asyncio.run(main())
+    world().run(main())

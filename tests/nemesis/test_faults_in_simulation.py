@@ -17,17 +17,22 @@ from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
 from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
+from tests.support.exploration import seeds
+from tests.support.scripted import fault, operation, simulate
+
+SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
 
-def run(folder: Path, nemesis: str, nodes: int = 3, seed: int = 3, **options: str) -> Judged:
-    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, time_limit_s=9,
-                rate=100, interval_s=1.5, seed=seed, nodes=nodes,
-                options={"snapshots": "60", **options})  # fmt: skip
+def run(folder: Path, nemesis: str, seed: int) -> Judged:
+    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, rate=100, keys=20,
+                time_limit_s=3 + 2 * nemesis.count(","), interval_s=0.8, seed=seed,
+                options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
     made = plan_run(folder, spec.directory_name)
     campaign.execute(spec, made)
     return campaign.judge(made)
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     "nemesis",
     [
@@ -49,34 +54,67 @@ def run(folder: Path, nemesis: str, nodes: int = 3, seed: int = 3, **options: st
         "half-open",
     ],
 )
-def test_the_reference_stands_it_and_it_has_effects(tmp_path: Path, nemesis: str) -> None:
-    judged = run(tmp_path, nemesis)
+def test_the_reference_stands_it_and_it_has_effects(
+    tmp_path: Path, nemesis: str, seed: int
+) -> None:
+    judged = run(tmp_path, nemesis, seed)
     assert judged.results.valid is True, judged.results.why
     for name in nemesis.split(","):
         effects = [e.what for _, e in judged.recorded.events.faults() if e is not None]
         assert any(e.fault == name and e.effective for e in effects)
 
 
-def test_a_primary_whose_clock_stood_still_reads_old_values_and_is_not_accused(tmp_path) -> None:
-    results = run(tmp_path, "clock-freeze").results
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_primary_whose_clock_stood_still_reads_old_values_and_is_not_accused(
+    tmp_path: Path, seed: int
+) -> None:
+    """Client 2 stays with the frozen primary, which finds its read when it resumes."""
+    script = [
+        operation(0.1, 2, "read", [0, None]),
+        operation(1.5, 0, "write", [0, 100]),
+        operation(1.7, 2, "read", [0, None]),
+    ]
+    freeze = fault("clock-freeze", 0.5, 2.0, victim="primary", ms=1300, corrected=False)
+    results = simulate(tmp_path, freeze, operations=script, time_limit_s=2.2, timeout_s=1, keys=0,
+                       options=SHORT_LEASE, seed=seed).results  # fmt: skip
     assert results.valid == "unknown"
     assert results.why.startswith("promised: nothing is promised under clock-freeze")
     assert results.claims["linearizable"].valid is False
 
 
-@pytest.mark.parametrize(
-    "nemesis", ["move-slots", "move-and-kill", "membership", "membership,move-slots"]
-)
-def test_shards_change_while_clients_use_them(tmp_path: Path, nemesis: str) -> None:
-    # With both faults a heal may wait for seconds while slots move, and leave no time for more.
-    judged = run(tmp_path, nemesis, nodes=4, seed=4 if "," in nemesis else 3, shards="2")
+MOVE = {"slot": 0, "count": 4000, "to": 0, "aimed": True}
+LEAVES = {**MOVE, "replica": "replica 1 of s1"}
+SHARD_CHANGES = {
+    "move-slots": [fault("move-slots", 0.5, 1.5, **MOVE)],
+    "move-and-kill": [
+        fault("move-and-kill", 0.5, 1.0, whose="source", after_ms=5, **MOVE),
+        fault("move-and-kill", 2.0, 2.5, whose="target", after_ms=5, **MOVE),
+    ],
+    "membership": [
+        fault("membership", 0.4, 0.8, founds=False, **LEAVES),
+        fault("membership", 1.6, 2.4, founds=True, **LEAVES),
+    ],
+    "membership,move-slots": [
+        fault("membership", 0.4, 1.6, founds=True, **LEAVES),
+        fault("move-slots", 1.0, 2.0, **MOVE | {"slot": 16000}),
+    ],
+}
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("name", SHARD_CHANGES)
+def test_shards_change_while_clients_use_them(tmp_path: Path, name: str, seed: int) -> None:
+    faults = SHARD_CHANGES[name]
+    options = {"snapshots": "60", "shards": "2", **SHORT_LEASE}
+    judged = simulate(tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed,
+                      options=options)  # fmt: skip
     assert judged.results.valid is True, judged.results.why
     assert "name the same owners" in judged.results.claims["slots"].why
-    began = [began.what.did for began, _ in judged.recorded.events.faults()]
-    assert len([did for did in began if did]) >= 3
-    ended = [ended for began, ended in judged.recorded.events.faults() if began.what.did]
-    assert all(each is not None and each.error is None for each in ended)
-    assert nemesis != "membership" or {"founded" in did for did in began if did} == {True, False}
+    for planned, (began, ended) in zip(faults, judged.recorded.events.faults(), strict=True):
+        assert began.what.did, began.what.skipped
+        assert ("founded" in began.what.did) is planned.arguments.get("founds", False)
+        assert ended is not None
+        assert ended.error is None
 
 
 def test_damage_that_a_process_does_not_tell_is_a_violation(
@@ -95,7 +133,8 @@ def test_damage_that_a_process_does_not_tell_is_a_violation(
 
     monkeypatch.setattr(store.Store, "_load", silent)
     monkeypatch.setattr(store, "recover", give_up)
-    claim = run(tmp_path, "damage").results.claims["damage"]
+    flip = fault("damage", 0.5, 1.0, number=1, place=PLACES // 2)
+    claim = simulate(tmp_path, flip, time_limit_s=1.2, rate=100, keys=0).results.claims["damage"]
     assert claim.valid is False
     assert "did not notice" in claim.why
 
@@ -111,7 +150,7 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     monkeypatch.setattr(segments.Segments, "remove", stay)
     monkeypatch.setattr(SimulatedDisk, "largest", oldest)
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
-                options={"snapshots": "60"})  # fmt: skip
+                keys=0, options={"snapshots": "60"})  # fmt: skip
     late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
     judged = campaign.judge(Run(tmp_path / "run"))
@@ -122,7 +161,7 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("place", [0, PLACES - 1])
 def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> None:
-    spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, seed=1)
+    spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, keys=0)
     arguments = {"number": 1, "place": place, "last": True}
     flip = PlannedFault(at_s=1, fault="damage", arguments=arguments, until_s=2)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
@@ -141,13 +180,17 @@ def test_a_negative_part_is_at_the_end_of_the_newest_segment() -> None:
     assert damaged_bit(10, -1) == (0, 1)
 
 
-def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path) -> None:
-    options = {"lease-ms": "200", "backoff-ms": "350"}
-    spec = Spec(target="memorydb", environment="simulated", nemesis="damage-behind", seed=0,
-                workload="counter", rate=100, interval_s=0.65, time_limit_s=4.5, options=options,
-                bug="damaged-records-forgotten")  # fmt: skip
-    campaign.execute(spec, Run(tmp_path / "run"))
-    assert campaign.judge(Run(tmp_path / "run")).results.valid is False
+@pytest.mark.parametrize("seed", seeds(1))
+def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path, seed: int) -> None:
+    """The fault is injected once for each AZ, so the AZ that leads the log does not matter."""
+    faults = [
+        fault("damage-behind", 2 * n - 1.6, 2 * n - 0.4, number=n, behind_ms=200, place=0)
+        for n in (1, 2, 3)
+    ]
+    results = simulate(tmp_path, *faults, workload="counter", rate=100, time_limit_s=6, seed=seed,
+                       options=SHORT_LEASE, bug="damaged-records-forgotten").results  # fmt: skip
+    assert results.bug_hits
+    assert results.valid is False
 
 
 def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> None:
@@ -159,9 +202,9 @@ def test_real_processes_are_damaged_in_their_newest_segment(tmp_path: Path) -> N
     assert (folder / "s1-segment-0-7").read_bytes() == bytes(299) + b"\x80"
 
 
-def planned(folder: Path, *faults: tuple[float, str, dict, float]) -> Judged:
+def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float = 500) -> Judged:
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
-                nodes=1, seed=1)  # fmt: skip
+                nodes=1, seed=1, rate=rate)  # fmt: skip
     plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]
     campaign.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
     return campaign.judge(Run(folder))
@@ -177,5 +220,5 @@ def test_a_throttle_outlasts_a_delay_of_the_same_links(tmp_path: Path) -> None:
 def test_a_clock_that_drifts_is_not_frozen(tmp_path: Path) -> None:
     drift = (0.5, "clock-drift", {"victim": "n1", "ppm": 1000}, 3.0)
     freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]
-    faults = planned(tmp_path / "run", drift, *freezes).recorded.events.faults()
+    faults = planned(tmp_path / "run", drift, *freezes, rate=20).recorded.events.faults()
     assert [began.happened for began, _ in faults] == [True, False, True]

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from harness.recording.resp import words_of
 from targets.engine.resp import pack
 from tests.recording.conversation import Tape, bulk
+from tests.support.exploration import amount
 
 PUSH = b">2\r\n$10\r\ninvalidate\r\n*-1\r\n"
 MESSAGE = b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n"
@@ -62,7 +63,7 @@ STEPS = st.sampled_from(
 )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=amount(60))
 @given(st.lists(STEPS, max_size=12), st.data())
 def test_replies_are_not_shifted_by_what_is_said_unasked(tmp_path_factory, steps, data):
     tape, server = Tape(tmp_path_factory.mktemp("said") / "traffic.bin"), Server()

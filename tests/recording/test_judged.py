@@ -17,6 +17,7 @@ from harness.history.recorded import Recorded
 from harness.workloads.application import Application
 from harness.workloads.base import WorkloadOptions
 from tests.recording.conversation import MS, Tape, bulk
+from tests.support.exploration import amount
 
 QUEUED = b"+QUEUED\r\n"
 WORDS = st.sampled_from(["SET a 1", "SET a 2", "SET b 1", "GET a", "GET b", "FLUSHDB", "FLUSHALL"])
@@ -70,7 +71,7 @@ class Database:
         )
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=amount(60))
 @given(
     st.lists(
         WORDS | st.tuples(st.lists(WORDS, min_size=1, max_size=3), st.booleans()), max_size=12

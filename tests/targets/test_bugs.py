@@ -7,17 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
-from harness.history.record import Results
 from harness.hunt.selftest import Task, hunt
-from harness.results import plan_run
-from harness.spec import Spec
 from targets.bugs import Bug, Logged, Planted, plant
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB
 from targets.replicated.redis_model.bugs import BUGS as OF_REDIS_MODEL
+from tests.support.exploration import seeds
+from tests.support.scripted import AZS, NODES, fault, operation, partition, simulate
 
 EVERY = {**OF_MEMORYDB, **OF_REDIS_MODEL}
 
@@ -32,51 +30,76 @@ def test_a_bug_replaces_a_method_until_it_is_taken_out(bug: Bug) -> None:
     assert bug.about.endswith(".")
 
 
-def run(folder: Path, **given) -> Results:
-    given = {"seed": 1, **given}
-    spec = Spec(environment="simulated", time_limit_s=8, rate=200, **given)
-    made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    return campaign.judge(made).results
-
-
-def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path) -> None:
-    given = {"target": "memorydb", "nemesis": "cut-and-kill", "interval_s": 2.4}
-    results = run(tmp_path, bug="reply-before-commit", **given)
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed: int) -> None:
+    crash = fault("cut-and-kill", 0.7, 1.0, victim="primary")
+    given = {"time_limit_s": 2.5, "rate": 200, "keys": 0, "seed": seed}
+    results = simulate(tmp_path, crash, bug="reply-before-commit", **given).results
     assert results.valid is False
     assert results.claims["linearizable"].valid is False
-    assert results.bug_hits > 100
+    assert results.bug_hits > 50
     assert any("the bug reply-before-commit was planted" in text for text in results.warnings)
-    results = run(tmp_path, **given)
+    results = simulate(tmp_path, crash, **given).results
     assert results.valid is True, results.why
     assert results.bug_hits is None
 
 
-def test_only_stubborn_clients_see_a_primary_that_serves_for_too_long(tmp_path: Path) -> None:
-    given = {"target": "memorydb", "nemesis": "partition-log", "interval_s": 2.4}
-    bug = {"bug": "lease-not-checked", "clients": "stubborn"}
-    found = next(s for s in range(8) if run(tmp_path, **given, **bug, seed=s).valid is False)
-    assert run(tmp_path, **given, clients="stubborn", seed=found).valid is True
-
-
-@pytest.mark.parametrize(
-    ("bug", "workload", "nemesis", "claim"),
-    [
-        ("wait-counts-what-was-sent", "wait", "partition,failover", "waited"),
-        ("transactions-survive-demotion", "rw-register", "failover", "replies"),
-        ("wrong-resynchronization", "set", "reset", "copies"),
-    ],
-)
-def test_what_redis_keeps_is_found_broken(
-    tmp_path: Path, bug: str, workload: str, nemesis: str, claim: str
+@pytest.mark.parametrize("seed", seeds(1))
+def test_only_stubborn_clients_see_a_primary_that_serves_for_too_long(
+    tmp_path: Path, seed: int
 ) -> None:
+    """All clients read before the failover. After it, one writes and all read again."""
+    reads = [operation(at, client, "read", [0, None]) for at in (0.2, 1.65) for client in range(9)]
+    script = [*reads, operation(1.6, 9, "write", [0, 1])]
+
+    def is_linearizable(clients: str, bug: str | None) -> object:
+        judged = simulate(
+            tmp_path, partition("log", 0.4, 2, "primary", AZS), operations=script, seed=seed,
+            time_limit_s=2, clients=clients, bug=bug, keys=0,
+        )  # fmt: skip
+        assert [p.type for p in judged.recorded.pairs if p.invoke.f == "write"] == ["ok"]
+        return judged.results.claims["linearizable"].valid
+
+    assert is_linearizable("stubborn", "lease-not-checked") is False
+    assert is_linearizable("following", "lease-not-checked") is True
+    assert is_linearizable("stubborn", None) is True
+
+
+# By bug: the workload, the claim that the bug violates, the faults and the operations.
+OF_REDIS = {
+    # The replicas lack the write when WAIT returns, and one of them is promoted.
+    "wait-counts-what-was-sent": (
+        "wait", "waited",
+        [partition("primary", 0.3, 1.0, "n1", NODES[1:]), fault("failover", 0.6, 1.0, to="n2")],
+        [operation(0.1, 0, "write", [0, 1]), operation(0.4, 0, "write", [0, 3]),
+         operation(0.8, 1, "read", [0, None])],
+    ),
+    # A transaction that writes a multiple of 6 pauses for 50 ms before EXEC.
+    "transactions-survive-demotion": (
+        "rw-register", "replies",
+        [fault("failover", 0.5, 1.0, to="n2")],
+        [operation(0.48, 0, "txn", [0, [["w", 0, 6]]])],
+    ),
+    # The write is the first command that the replica lacks when it reconnects.
+    "wrong-resynchronization": (
+        "set", "copies",
+        [partition("one", 0.3, 0.6, "n2", ["n1", "n3"]), fault("reset", 0.5, 0.6, victim="n2")],
+        [operation(0.1, 0, "add", [0, 1]), operation(0.35, 0, "add", [0, 2])],
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("bug", OF_REDIS)
+def test_what_redis_keeps_is_found_broken(tmp_path: Path, bug: str, seed: int) -> None:
     """Also under faults in which asynchronous replication loses writes by design."""
-    given = {"target": "redis-model", "workload": workload, "nemesis": nemesis, "interval_s": 1.6}
-    given["concurrency"] = 30
-    found = next(
-        s for s in range(4) if run(tmp_path, **given, seed=s, bug=bug).claims[claim].valid is False
-    )
-    assert run(tmp_path, **given, seed=found).claims[claim].valid is True
+    workload, claim, faults, script = OF_REDIS[bug]
+    given = {"target": "redis-model", "workload": workload, "time_limit_s": 1.5, "seed": seed}
+    broken = simulate(tmp_path, *faults, operations=script, bug=bug, **given).results
+    assert broken.bug_hits
+    assert broken.claims[claim].valid is False
+    correct = simulate(tmp_path, *faults, operations=script, **given).results
+    assert correct.claims[claim].valid is True
 
 
 def test_a_process_logs_its_hits_ever_more_rarely() -> None:
@@ -97,7 +120,7 @@ def test_a_process_logs_its_hits_ever_more_rarely() -> None:
 )  # fmt: skip
 def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: str) -> None:
     with pytest.raises(UsageError, match=said):
-        run(tmp_path, target=target, bug=bug)
+        simulate(tmp_path, target=target, bug=bug)
 
 
 def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(

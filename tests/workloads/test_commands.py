@@ -22,7 +22,9 @@ from harness.workloads.command_drawing import WHOLE
 from harness.workloads.commands import CommandsWorkload, kind_of
 from targets.engine.model import CommandModel
 from targets.engine.resp import Command
+from tests.simulation.worlds import world
 from tests.support.drawn import Executed, operations, unexplained
+from tests.support.exploration import seeds
 
 
 def test_a_read_that_stores_what_it_found_counts_as_a_write() -> None:
@@ -58,23 +60,51 @@ LIES: dict[str, tuple[bytes, Callable[[Command], Command]]] = {
 }  # fmt: skip
 
 
+# By lie: commands of which the last one shows it.
+EXPOSING = {
+    "inserts after": ["RPUSH k a", "LINSERT k BEFORE a b", "LRANGE k 0 -1"],
+    "adds whole numbers": ["HINCRBYFLOAT k f 1.5"],
+    "looks at two keys": ["SADD a x y", "SADD b x y", "SADD c x", "SINTER a b c"],
+    "overwrites": ["ZADD k 1 a", "ZADD k NX 2 a", "ZSCORE k a"],
+}
+
+
+class Timed(Executed):
+    """Each request takes a fixed simulated time, so that the same keys expire in every run."""
+
+    async def calls(self, *commands: Sequence[Any]) -> list[Any]:
+        await asyncio.sleep(0.001)
+        return await super().calls(*commands)
+
+
+def lying(lie: str) -> Executed:
+    name, change = LIES[lie]
+    return Timed(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
+
+
 @pytest.mark.parametrize("lie", LIES)
 def test_a_lie_of_one_command_is_found(lie: str) -> None:
-    """Each seed draws as many operations as a run of six seconds has; the time matters, too, so one
-    of them may miss a rare lie."""
-    name, change = LIES[lie]
+    async def send(connection: Any) -> list[Op]:
+        workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1))
+        ops = [Op(0, 0, "invoke", 0, "write", [0, [line.split(), None]]) for line in EXPOSING[lie]]
+        return [await workload.apply(connection, op) for op in ops]
 
-    def is_found(seed: int) -> bool:
-        lying = Executed(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
-        ops = asyncio.run(operations(lying, "redis 7.0", seed, 3000))
-        return bool(unexplained(ops, "redis 7.0"))
+    assert not unexplained(world().run(send(Timed())), "redis 7.0")
+    ((words, _),) = unexplained(world().run(send(lying(lie))), "redis 7.0")
+    assert words == EXPOSING[lie][-1].split()
 
-    assert any(map(is_found, range(1, 16)))
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", seeds(1, nightly=1))
+@pytest.mark.parametrize("lie", LIES)
+def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
+    ops = world().run(operations(lying(lie), "redis 7.0", seed, 45_000))
+    assert unexplained(ops, "redis 7.0")
 
 
 @pytest.fixture(scope="module")
 def honest() -> list[Op]:
-    return asyncio.run(operations(Executed(), "redis 7.0", 2, 2500))
+    return world().run(operations(Timed(), "redis 7.0", 2, 2500))
 
 
 def test_the_same_engine_without_a_lie_is_explained(honest: list[Op]) -> None:

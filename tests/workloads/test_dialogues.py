@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness import campaign
 from harness.checkers.claims.dialogues import WRONG
 from harness.checkers.claims.durable import EARLY
 from harness.errors import UsageError
+from harness.history.dialogues import ANSWER, MOVE, PAUSE, Step
 from harness.history.record import Results
-from harness.points import listening
+from harness.points import telling
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.workloads.command_server import _ahead_ms
+from harness.workloads.dialogues import LOOPING, Dialogues
 from tests.simulation.worlds import world
+from tests.support.exploration import seeds
+from tests.support.scripted import AZS, fault, operation, partition, simulate
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
              "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
@@ -29,19 +35,55 @@ def run(folder: Path, **given) -> Results:
     return campaign.judge(made).results
 
 
-@pytest.mark.parametrize(
-    ("bug", "nemesis", "kind"),
-    [("deletions-not-tracked", "slow-disk", EARLY), ("lease-not-checked", "partition-log", WRONG)],
-)
-def test_a_bug_is_found_and_its_absence_too(
-    tmp_path: Path, bug: str, nemesis: str, kind: str
-) -> None:
-    """Slow disks lose nothing, so nothing but the time of a reply shows the first one."""
-    given = {**SIMULATED, "nemesis": nemesis, "interval_s": 1.0, "rest_s": 0.3, "seed": 1}
-    assert kind in run(tmp_path, bug=bug, **given).claims["dialogues"].evidence["violations"]
-    right = run(tmp_path, **given)
-    assert right.valid is True, right.why
-    assert right.claims["dialogues"].evidence["replies"] > 500
+KEY = "{d}a"
+# By bug: the violation, the fault, and the steps of a dialogue: [connection, commands, delay].
+BUGS = {
+    # Slow disks lose nothing, so only the time of the reply shows this bug.
+    "deletions-not-tracked": (
+        EARLY, fault("slow-disk", 0.1, 1.5, fsync_ms=50),
+        [["a", [["SET", KEY, "1"]], ANSWER], ["b", [["GET", KEY]], ANSWER],
+         ["a", [["DEL", KEY]], 5], ["b", [["GET", KEY]], ANSWER]],
+    ),
+    "lease-not-checked": (
+        WRONG, partition("log", 0.3, 1.5, "primary", AZS),
+        [["a", [["SET", KEY, "1"]], ANSWER], [MOVE, [], 1500],
+         ["b", [["SET", KEY, "2"]], ANSWER], [PAUSE, [], 1], ["a", [["GET", KEY]], ANSWER]],
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_bug_is_found_and_its_absence_too(tmp_path: Path, bug: str, seed: int) -> None:
+    kind, planned, steps = BUGS[bug]
+    given = {"workload": "dialogues", "time_limit_s": 1.6, "options": SIMULATED["options"],
+             "operations": [operation(0.2, 0, "dialogue", [0, steps])], "seed": seed}  # fmt: skip
+    broken = simulate(tmp_path, planned, bug=bug, **given).results.claims["dialogues"]
+    assert kind in broken.evidence["violations"]
+    correct = simulate(tmp_path, planned, **given).results.claims["dialogues"]
+    assert correct.valid is True, correct.why
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", seeds(1, nightly=2))
+@pytest.mark.parametrize("bug", BUGS)
+def test_generated_dialogues_find_a_bug(tmp_path: Path, bug: str, seed: int) -> None:
+    kind, planned, _ = BUGS[bug]
+    faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
+    results = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,
+                       options=SIMULATED["options"], bug=bug, seed=seed).results  # fmt: skip
+    assert kind in results.claims["dialogues"].evidence["violations"]
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_generated_dialogues_are_explained_across_a_failover(tmp_path: Path, seed: int) -> None:
+    results = simulate(
+        tmp_path, fault("slow-disk", 0.1, 0.5, fsync_ms=20),
+        partition("log", 0.7, 1.4, "primary", AZS), workload="dialogues", concurrency=30,
+        time_limit_s=1.6, options=SIMULATED["options"], seed=seed,
+    ).results  # fmt: skip
+    assert results.valid is True, results.why
+    assert results.claims["dialogues"].evidence["replies"] > 500
 
 
 def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
@@ -62,14 +104,21 @@ def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
     assert world().run(ask()) == pytest.approx(5000, abs=0.01)
 
 
-def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(tmp_path: Path) -> None:
+def test_scripts_get_the_primary_no_long_lease_before_those_with_loops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """With one, no other node could take over for the rest of a short run."""
-    with listening() as reached:
-        run(tmp_path, **SIMULATED | {"time_limit_s": 1.5})
-    assert "long work waited for a longer lease" not in reached
-    with listening() as reached:
+    events: list[int | str] = []  # the numbers of generated dialogues, and the marks reached
+    draw = Dialogues._draw
+
+    def recording(workload: Dialogues, rng: random.Random, number: int) -> list[Step]:
+        events.append(number)
+        return draw(workload, rng, number)
+
+    monkeypatch.setattr(Dialogues, "_draw", recording)
+    with telling(events.append):
         run(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
-    assert "long work waited for a longer lease" in reached
+    assert events.index("long work waited for a longer lease") > events.index(LOOPING.start)
 
 
 @pytest.mark.parametrize("given", [{"timeout_s": 1.0}, {"write_concern": "wait=1"}], ids=str)

@@ -8,31 +8,34 @@ from typing import Any
 
 import pytest
 
-from harness import campaign
 from harness.checkers.claims import messages as claim
-from harness.history.record import Results
-from harness.results import plan_run
-from harness.spec import Spec
+from harness.history.record import PlannedOperation, Results
 from targets.memorydb_py.node.channels import Channels
 from targets.memorydb_py.node.execution import Execution
+from tests.support.exploration import seeds
+from tests.support.scripted import fault, operation, simulate
+
+# By name: the faults, and the number of nodes and shards.
+SCENARIOS = {
+    "none": ([], 3, 1),
+    "cut-and-kill": ([fault("cut-and-kill", 0.4, 0.7, victim="primary")], 3, 1),
+    # Healing comes before the slots can move back.
+    "move-slots": ([fault("move-slots", 0.4, 0.42, slot=0, count=8192, to=0, aimed=True)], 4, 2),
+}
 
 
-def run(folder: Path, nemesis: str, seed: int, shards: int = 1) -> Results:
-    spec = Spec(
-        target="memorydb", environment="simulated", workload="messages", nemesis=nemesis,
-        seed=seed, time_limit_s=5, rate=150, interval_s=0.5, nodes=6 if shards > 1 else None,
-        options={"lease-ms": "300", "backoff-ms": "500", "shards": str(shards)},
-    )  # fmt: skip
-    made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    return campaign.judge(made).results
+def run(folder: Path, scenario: str, **given: Any) -> Results:
+    faults, nodes, shards = SCENARIOS[scenario]
+    options = {"lease-ms": "300", "backoff-ms": "500", "shards": str(shards)}
+    return simulate(
+        folder, *faults, workload="messages", nodes=nodes, options=options, **given
+    ).results
 
 
-@pytest.mark.parametrize(
-    ("nemesis", "shards"), [("none", 1), ("cut-and-kill", 1), ("move-slots", 3)]
-)
-def test_the_reference_is_valid(tmp_path: Path, nemesis: str, shards: int) -> None:
-    results = run(tmp_path, nemesis, 1, shards)
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_reference_is_valid(tmp_path: Path, scenario: str, seed: int) -> None:
+    results = run(tmp_path, scenario, seed=seed, time_limit_s=3, rate=150, concurrency=20)
     assert results.valid is True, results.why
     assert results.claims["messages"].evidence["heard"] > 500
 
@@ -59,22 +62,35 @@ def untold(right: Callable[..., None], self: Channels, name: bytes) -> None:
     """Keep the subscribers of a slot that has moved."""
 
 
+def script(nodes: int) -> list[PlannedOperation]:
+    """Return three subscribers for each node, and one publisher, all active during the fault."""
+    listens = [
+        operation(0.1, client, "listen", [0, 1000], node=f"n{client % nodes + 1}")
+        for client in range(1, 3 * nodes + 1)
+    ]
+    publishes = [
+        operation(n / 20, 0, "publish-exec", [0, n], how="PUBLISH SPUBLISH") for n in range(4, 20)
+    ]
+    return listens + publishes
+
+
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    ("owner", "method", "lie", "nemesis", "kind"),
+    ("owner", "method", "lie", "scenario", "kind"),
     [
         (Execution, "settle", too_early, "cut-and-kill", claim.NEVER),
         (Channels, "deliver", but_to_one, "none", claim.MISSED),
         (Channels, "end_sharded", untold, "move-slots", claim.KEPT),
     ],
+    ids=["too early", "but to one", "untold"],
 )
 def test_lies_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, method: str, lie: Any,
-    nemesis: str, kind: str,
+    scenario: str, kind: str, seed: int,
 ) -> None:  # fmt: skip
+    given = {"operations": script(SCENARIOS[scenario][1]), "concurrency": 13, "time_limit_s": 1.3}
+    assert run(tmp_path, scenario, seed=seed, **given).claims["messages"].valid is True
     right = getattr(owner, method)
     monkeypatch.setattr(owner, method, lambda *given: lie(right, *given))
-    found = [
-        run(tmp_path, nemesis, seed, 3 if nemesis == "move-slots" else 1).claims["messages"]
-        for seed in (201, 202)
-    ]
-    assert any(kind in claim.evidence.get("violations", {}) for claim in found), found
+    found = run(tmp_path, scenario, seed=seed, **given).claims["messages"]
+    assert kind in found.evidence.get("violations", {}), found

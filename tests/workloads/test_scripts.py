@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from harness import Spec, campaign
-from harness.results import Run
 from targets.engine import estimate
+from tests.support.scripted import simulate
 
 
 @pytest.mark.parametrize("workload", ["bank", "list-append", "lock", "register", "rw-register"])
@@ -24,8 +23,7 @@ def test_no_script_lets_a_primary_renew_for_long(
         return sizes[-1]
 
     monkeypatch.setattr(estimate, "_script_work", script_work)
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, time_limit_s=2)
-    results = campaign.run(spec, Run(tmp_path / "run"))
+    results = simulate(tmp_path, workload=workload, time_limit_s=0.5).results
     assert results.claims["replies"].valid is True
     assert len(sizes) > 5
     assert max(sizes) < estimate.ANY / 10

@@ -3,27 +3,77 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from harness import Spec, campaign
 from harness.clients import WrongReply
-from harness.results import Run
+from harness.generators import Context
+from harness.history.record import Results
+from harness.workloads.base import WorkloadOptions
+from harness.workloads.rw_register import RwRegister
 from harness.workloads.transaction_pipelines import in_pipeline
+from harness.workloads.transaction_watching import DISCARDED
+from harness.workloads.transaction_writes import APART, RENAME
+from harness.workloads.transactions import SLOW_ONE_IN, WITH_ERROR
 from targets.engine.protocol import Outcome
 from targets.engine.resp import Error
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
 from tests.support.drawn import Executed
+from tests.support.exploration import seeds
+from tests.support.scripted import operation, simulate
+
+HELD = "held for 100 ms"
+# One scenario for each rule of transactions, each on a group of keys of its own.
+SCRIPT = [
+    operation(0.1, 0, "script", [0, [["w", 0, 1]]], how="error"),
+    operation(0.2, 0, "txn", [1, [["w", 0, 1], ["w", 1, 2]]], how=WITH_ERROR),
+    # Write skew, unless the write of the second watched key aborts the first transaction.
+    operation(0.3, 0, "watched", [2, [["r", 0, None], ["r", 1, None], ["w", 2, 1]]], how=HELD),
+    operation(0.35, 1, "txn", [2, [["r", 2, None], ["w", 1, 2]]]),
+    # The key that was watched before DISCARD changes while the client pauses before EXEC.
+    operation(0.5, 0, "txn", [3, [["w", 0, SLOW_ONE_IN]]], how=DISCARDED),
+    operation(0.53, 1, "txn", [3, [["w", 0, 1]]]),
+    # Write skew, unless RENAME aborts the first transaction.
+    operation(0.7, 0, "watched", [4, [["r", 1, None], ["w", 2, 1]]], how=HELD),
+    operation(0.75, 1, "txn", [4, [["r", 2, None], ["w", 1, RENAME * APART + 1]]]),
+    # A write of another key must not abort the transaction.
+    operation(0.9, 0, "watched", [5, [["r", 0, None], ["w", 0, 1]]], how=HELD),
+    operation(0.95, 1, "txn", [5, [["w", 1, 2]]]),
+]
 
 
-def run(folder: Path, workload: str, seed: int = 1) -> campaign.Results:
-    spec = Spec(target="memorydb", environment="simulated", workload=workload, seed=seed, rate=200,
-                concurrency=10, time_limit_s=3)  # fmt: skip
-    return campaign.run(spec, Run(folder / "run"))
+def run(folder: Path, seed: int) -> Results:
+    return simulate(
+        folder, operations=SCRIPT, workload="rw-register", time_limit_s=1.2, timeout_s=2, seed=seed
+    ).results
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> None:
+    claims = run(tmp_path, seed).claims
+    for claim in ("log-audit", "linearizable", "replies", "aborts"):
+        assert claims[claim].valid is True, claims[claim].why
+    assert claims["aborts"].evidence["aborted"] == 2
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> None:
+    def shape(op: Any) -> tuple[Any, ...]:
+        steps = op.value[1]
+        reads = sum(what == "r" for what, _, _ in steps)
+        return op.f, op.how, reads, [value // APART for what, _, value in steps if what == "w"]
+
+    generator = RwRegister(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
+    context, missing = Context(0, 0, 0, random.Random(seed), 1, 1, 1), list(map(shape, SCRIPT))
+    for _ in range(30_000):
+        op, generator = generator.next(context)
+        missing = [each for each in missing if each != shape(op)]
+    assert not missing
 
 
 def failed_scripts_are_not_logged(right: Callable[..., int]) -> Callable[..., int]:
@@ -78,6 +128,7 @@ def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None
     return touch
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("broken", "owner", "method", "claim"),
     [
@@ -92,12 +143,10 @@ def any_write_ends_every_watch(right: Callable[..., None]) -> Callable[..., None
 )
 def test_a_server_that_breaks_a_rule_of_transactions_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, broken: Any, owner: Any, method: str,
-    claim: str,
+    claim: str, seed: int,
 ) -> None:  # fmt: skip
     monkeypatch.setattr(owner, method, broken(getattr(owner, method)))
-    # One run in four of this length notices a key that is not watched.
-    runs = (run(tmp_path / str(seed), "rw-register", seed) for seed in range(1, 21))
-    assert any(results.claims[claim].valid is False for results in runs)
+    assert run(tmp_path, seed).claims[claim].valid is False
 
 
 class Mixed(Executed):

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from harness.clients import WrongReply
 from harness.workloads.values import PERIOD, Values
+from tests.support.exploration import amount, seeds
 
 VALUES = Values(seed=1)
 LONG = next(n for n in range(PERIOD) if len(str(VALUES.stored(n))) > 10_000)
@@ -24,7 +25,7 @@ def reply(values: Values, number: int) -> str:
 sizes = st.one_of(st.none(), st.integers(0, 300), st.sampled_from([10_000, 1_000_000]))
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=amount(50))
 @given(seed=st.integers(0, 9), size=sizes, number=st.integers(-5, 10**9))
 def test_a_value_is_mapped_back_to_its_number(seed: int, size: int | None, number: int) -> None:
     values = Values(seed, size)
@@ -35,7 +36,7 @@ def test_a_value_is_mapped_back_to_its_number(seed: int, size: int | None, numbe
         assert len(answered) == max(size, len(str(number)))
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=amount(200))
 @given(
     number=st.sampled_from([n for n in range(PERIOD) if isinstance(VALUES.stored(n), bytes)]),
     place=st.integers(0, 10**6),
@@ -57,8 +58,9 @@ def test_a_damaged_value_is_a_wrong_reply(number: int, place: int, how: str) -> 
 
 
 def test_every_hundred_numbers_have_each_kind_of_payload_and_long_ones() -> None:
-    for seed in range(20):
-        made = [reply(Values(seed), n) for n in range(200)]
+    for seed in seeds(20):
+        values = Values(seed)
+        made = [reply(values, n) for n in range(200)]
         assert any("\0" in v for v in made)
         assert any("\r\n" in v for v in made)
         assert any(v.isascii() is False and _is_utf8(v) for v in made)

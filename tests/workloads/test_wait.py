@@ -13,15 +13,19 @@ from harness.campaign import execute
 from harness.clients import WrongReply
 from harness.results import plan_run
 from harness.spec import Spec
+from harness.workloads.sessions import MOVED
 from harness.workloads.wait import _check_positions
+from harness.workloads.write_ways import EXEC, WOKEN
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
+from tests.support.exploration import seeds
+from tests.support.scripted import operation, partition, simulate
 
 
 @pytest.mark.parametrize("workload", ["wait", "sessions"])
 def test_writes_that_all_replicas_of_a_shard_have_are_judged(tmp_path: Path, workload: str) -> None:
     spec = Spec(target="memorydb", environment="simulated", workload=workload, nodes=6, rate=100,
-                time_limit_s=4, options={"shards": "2"})  # fmt: skip
+                time_limit_s=2.5, options={"shards": "2"})  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
     claims = campaign.judge(run).results.claims
@@ -43,25 +47,26 @@ def forgets(settle: Any, is_forgotten: Callable[[Outcome], bool]) -> Any:
     return settled
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    ("workload", "is_forgotten"),
-    [("wait", lambda outcome: outcome.reply is None),  # a transaction, whose replies are apart
-     ("sessions", lambda outcome: b"MOVE" in outcome.effects[0][0])],
+    ("workload", "write", "is_forgotten"),
+    [("wait", operation(0.35, 0, "write", [0, 1], how=EXEC),
+      lambda outcome: outcome.reply is None),  # a transaction, whose replies are apart
+     ("sessions", operation(0.35, 0, "append", [0, MOVED], how=WOKEN),
+      lambda outcome: b"MOVE" in outcome.effects[0][0])],
     ids=["EXEC", "BLMOVE"],
 )  # fmt: skip
 def test_a_wait_that_forgets_a_write_is_found(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, is_forgotten: Any
-) -> None:
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, write: Any, is_forgotten: Any,
+    seed: int,
+) -> None:  # fmt: skip
+    """A client waits for all replicas while one is partitioned, and then reads from that one."""
+    cut = partition("one", 0.3, 0.8, "n3", ["n1", "n2"])
+    script = [write, operation(0.4, 0, "read", [0, None], node="n3")]
+    given = {"operations": script, "workload": workload, "time_limit_s": 1, "seed": seed}
+    assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is not False
     monkeypatch.setattr(Execution, "settle", forgets(Execution.settle, is_forgotten))
-
-    def finds(seed: int) -> bool:
-        spec = Spec(target="memorydb", environment="simulated", workload=workload, seed=seed,
-                    nemesis="partition-one", rate=200, concurrency=10, time_limit_s=4,
-                    interval_s=0.5)  # fmt: skip
-        results = campaign.run(spec, plan_run(tmp_path, f"{seed}"))
-        return results.claims["waited"].valid is False
-
-    assert any(finds(seed) for seed in range(2, 12))
+    assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is False
 
 
 def role(offset, *positions):

@@ -13,6 +13,7 @@ from harness.registry import load
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
+from tests.support.exploration import soak
 
 OPTIONS = WorkloadOptions(nodes=("n1",), concurrency=1)
 WAYS = {
@@ -22,13 +23,13 @@ WAYS = {
 }
 
 
-@pytest.mark.parametrize("concurrency", [1, 2, 10])
+@pytest.mark.parametrize("concurrency", [1, soak(2), 10])
 @pytest.mark.parametrize("workload", WAYS)
 def test_each_way_is_used_with_any_number_of_clients(
     tmp_path: Path, workload: str, concurrency: int
 ) -> None:
     spec = Spec(target="memorydb", environment="simulated", workload=workload, rate=100,
-                time_limit_s=4, concurrency=concurrency)  # fmt: skip
+                time_limit_s=3, concurrency=concurrency)  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
     recorded = Recorded(read_history(run.history)[0])

@@ -9,6 +9,8 @@ from harness.recording.resp import reply_of, shaped
 from targets.engine.model_recorded import RecordedCommands
 from tests.support.live import Redis, redis_server
 
+pytestmark = [pytest.mark.real, pytest.mark.smoke]
+
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000
 # By how the keys k and o are made: what another connection does while k is watched.

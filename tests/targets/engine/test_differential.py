@@ -1,13 +1,12 @@
 """Every command of the table, with valid and invalid arguments, compared with a live Redis 7.0.
 
-`python -m pytest -m soak tests/targets/engine/test_differential.py` runs 200,000 commands
-(`HARNESS_COMMANDS`), each command of the table at least 100 times with success and 100 times with
-an error, and prints the counts.
+`python -m pytest -m soak tests/targets/engine/test_differential.py` runs 200,000 commands, each
+command of the table at least 100 times with success and 100 times with an error, and prints the
+counts.
 """
 
 from __future__ import annotations
 
-import os
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -16,10 +15,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.command_shapes import KEYS, LEFT_OUT, SHAPES, Shapes
+from tests.support.exploration import seeds
 from tests.support.live import redis_server
 from tests.targets.engine.test_engine_beside_redis import Comparison
 
-COMMANDS = int(os.environ.get("HARNESS_COMMANDS", "200000"))
+pytestmark = pytest.mark.real
+
+SERVERS = 50
 A_STATE = 4000  # commands on one server, before a new one is started
 LEAST = 100
 # Commands for which no arguments are invalid.
@@ -140,6 +142,7 @@ def step(both: Comparison, name: str, command: Sequence[str | bytes]) -> bytes:
     return reply
 
 
+@pytest.mark.smoke
 def test_a_sample_of_every_command(tmp_path: Path) -> None:
     with redis_server(tmp_path, "--repl-diskless-sync", "no") as port:
         right, wrong = Counter[str](), Counter[str]()
@@ -153,7 +156,7 @@ def test_a_sample_of_every_command(tmp_path: Path) -> None:
 @pytest.mark.timeout(7200)
 def test_every_command_a_hundred_times(tmp_path: Path) -> None:
     right, wrong = Counter[str](), Counter[str]()
-    for seed in range(100, 100 + max(1, COMMANDS // A_STATE)):
+    for seed in seeds(SERVERS, nightly=SERVERS):
         folder = tmp_path / str(seed)
         folder.mkdir()
         with redis_server(folder, "--repl-diskless-sync", "no") as port:

@@ -6,6 +6,7 @@ import random
 import re
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from targets.engine.resp import Error, encode
 from targets.engine.state import State
 from tests.support.command_shapes import LEFT_OUT, SHAPES, Shapes
 from tests.support.engine import execute
+from tests.support.exploration import seeds
 from tests.support.live import Redis, redis_server
 
 ANY_ORDER = {"SMEMBERS", "SINTER", "SUNION", "SDIFF", "KEYS", "HKEYS", "HVALS", "HGETALL",
@@ -32,6 +34,20 @@ COMMANDS = 4000
 def port(tmp_path: Path) -> Iterator[int]:
     with redis_server(tmp_path, "--repl-diskless-sync", "no") as number:
         yield number
+
+
+@pytest.fixture(scope="module")
+def shared_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    with redis_server(tmp_path_factory.mktemp("redis")) as number:
+        yield number
+
+
+@pytest.fixture
+def redis(shared_port: int) -> Iterator[Redis]:
+    """A new connection to an empty server, which the tests of a module share."""
+    with closing(Redis(shared_port)) as connection:
+        connection.call("FLUSHALL")
+        yield connection
 
 
 class Stream:
@@ -212,7 +228,8 @@ class Comparison:
         self._stream.close()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.real
+@pytest.mark.parametrize("seed", seeds(2))
 def test_replies_effects_and_state_match_redis(port: int, seed: int) -> None:
     """The engine's effects are what Redis puts on its replication stream."""
     both = Comparison(port, seed)
@@ -230,13 +247,14 @@ CORNERS = [
 ]  # fmt: skip
 
 
+@pytest.mark.real
+@pytest.mark.smoke
 @pytest.mark.parametrize("command", CORNERS)
-def test_arguments_are_checked_in_the_order_of_redis(port: int, command: str) -> None:
-    redis, state = Redis(port), State()
+def test_arguments_are_checked_in_the_order_of_redis(redis: Redis, command: str) -> None:
+    state = State()
     redis.call("RPUSH", "l", "a")
     execute(state, (b"RPUSH", b"l", b"a"), 0, random.Random(0))
     expected = redis.call(*command.split())
-    redis.close()
     got = execute(state, tuple(command.encode().split()), 0, random.Random(0), may_block=True)
     assert encode(got.reply) == expected
 
@@ -248,13 +266,14 @@ EDGES = [
 ]  # fmt: skip
 
 
-def test_odd_scores_are_answered_as_by_redis(port: int) -> None:
-    redis, state = Redis(port), State()
+@pytest.mark.real
+@pytest.mark.smoke
+def test_odd_scores_are_answered_as_by_redis(redis: Redis) -> None:
+    state = State()
     for command in EDGES:
         expected = redis.call(*command.split())
         got = execute(state, tuple(command.encode().split()), 0, random.Random(0))
         assert encode(got.reply) == expected, command
-    redis.close()
 
 
 def _flat(docs: Any) -> dict[str, Any]:
@@ -281,14 +300,14 @@ def _bare(argument: Any) -> dict[str, Any]:
     }
 
 
-def test_command_docs_match_redis(port: int) -> None:
+@pytest.mark.real
+@pytest.mark.smoke
+def test_command_docs_match_redis(redis: Redis) -> None:
     """The arguments in COMMAND DOCS; XINFO STREAM, whose block is documented in a simpler form, is
     excluded."""
-    redis = Redis(port)
     reader = hiredis.Reader(encoding="utf-8")
     reader.feed(redis.call("COMMAND", "DOCS"))
     docs = _flat(reader.gets())
-    redis.close()
     for name in sorted(synopses()):
         if name != "XINFO|STREAM":
             ours = [_bare(argument) for argument in arguments(name)]
@@ -299,9 +318,10 @@ def test_command_docs_match_redis(port: int) -> None:
     assert table == {name for name in synopses() if not name.startswith(of_nodes)}
 
 
-def test_command_info_matches_redis(port: int) -> None:
+@pytest.mark.real
+@pytest.mark.smoke
+def test_command_info_matches_redis(redis: Redis) -> None:
     """Arity, flags and key positions equal those in COMMAND INFO."""
-    redis = Redis(port)
     for name, entry in TABLE.items():
         lines = redis.call("COMMAND", "INFO", name).split(b"\r\n")
         arity = int(lines[lines.index(name.lower()) + 1][1:])
@@ -312,4 +332,3 @@ def test_command_info_matches_redis(port: int) -> None:
         keys = tuple(int(w[1:]) for w in lines[start + 1 + count : start + 4 + count])
         assert keys == entry.keys, name
         assert flags == set(entry.flags), name
-    redis.close()

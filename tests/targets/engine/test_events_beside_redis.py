@@ -6,6 +6,7 @@ import random
 import time
 
 import hiredis
+import pytest
 
 from targets.engine.encodings import DEFAULT
 from targets.engine.protocol import Context
@@ -29,6 +30,7 @@ def heard(listener):
     return found
 
 
+@pytest.mark.real
 def test_commands_cause_the_events_that_they_cause_in_redis(tmp_path):
     rng, engine, wrong, seen = random.Random(1), PythonEngine(), {}, set()
     engine.adjust(DEFAULT, events=True)

@@ -11,6 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from lupa import lua51
 
+from tests.support.exploration import amount
+
 ITEMS = ["a", "b", ".", "%a", "%d", "%w", "[ab]", "[^a]", "[a-c%d]", "%.", "[]a]", "-", "^", "$"]
 TIMES = ["", "", "", "*", "+", "-", "?"]
 PARTS = st.one_of(
@@ -55,7 +57,7 @@ def unlike(texts: tuple[str, str]) -> bool:
     return expected != got
 
 
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=amount(300, nightly=5000))
 @given(TEXTS, PATTERNS)
 def test_patterns_match_as_in_lua(lua: Any, text: str, pattern: str) -> None:
     for code in ("return find(text, pattern)", "return match(text, pattern)"):

@@ -26,6 +26,7 @@ from targets.engine.state import State
 from targets.engine.version import Version
 from targets.memorydb_py.node.commands import command as command_table
 from tests.support.engine import execute
+from tests.support.exploration import seeds
 
 NAMES = [f"k{i}" for i in range(sum(HOMES.values()))]
 
@@ -66,7 +67,7 @@ def drawn(drawer: Drawer, rng: random.Random, known: Any) -> list[Any]:
     return drawer.draw(rng, known, NAMES, reads=reads, time_ms=TIME_MS, times=LONG_TIMES).words
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_the_model_agrees_with_the_engine(seed: int) -> None:
     """The model accepts the engine's reply to each command and no other."""
     model, rng = CommandModel(), random.Random(seed)

@@ -17,6 +17,7 @@ from targets.engine.resp import encode
 from targets.engine.state import State
 from tests.support.command_shapes import Shapes
 from tests.support.engine import execute
+from tests.support.exploration import amount, seeds
 from tests.support.live import Redis, redis_server
 
 BIG = 3000  # members: more than any compact encoding stores
@@ -100,7 +101,8 @@ def shown(ask: Ask) -> dict[bytes, tuple[bytes, ...]]:
     return found
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.real
+@pytest.mark.parametrize("seed", seeds(1))
 def test_redis_loads_what_we_write(tmp_path: Path, seed: int) -> None:
     state = State()
     fill(ours(state), seed)
@@ -113,7 +115,9 @@ def test_redis_loads_what_we_write(tmp_path: Path, seed: int) -> None:
     assert digest(again) == digest(state)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.smoke
+@pytest.mark.real
+@pytest.mark.parametrize("seed", seeds(1))
 def test_we_load_what_redis_writes(tmp_path: Path, seed: int) -> None:
     with redis_with(tmp_path) as redis:
         fill(redis.call, seed)
@@ -123,6 +127,7 @@ def test_we_load_what_redis_writes(tmp_path: Path, seed: int) -> None:
         assert shown(ours(state)) == shown(redis.call)
 
 
+@pytest.mark.real
 def test_values_are_copied_both_ways_by_dump_and_restore(tmp_path: Path) -> None:
     state = State()
     one = ours(state)
@@ -143,11 +148,10 @@ def test_values_are_copied_both_ways_by_dump_and_restore(tmp_path: Path) -> None
             source("FLUSHALL")
 
 
+@pytest.mark.real
+@pytest.mark.smoke
 def test_bad_payloads_are_refused_as_redis_does(tmp_path: Path) -> None:
-    """After any change of one byte, RESTORE either reports an error or restores a usable value."""
-    state = State()
-    one = ours(state)
-    fill(one, 1)
+    one = ours(State())
     with redis_with(tmp_path) as redis:
         for words in (
             ("k", "0", ""), ("k", "0", "x" * 40), ("k", "-1", "x"), ("k", "x", "x"), ("k", "0"),
@@ -155,17 +159,24 @@ def test_bad_payloads_are_refused_as_redis_does(tmp_path: Path) -> None:
             ("k", "0", "x", "IDLETIME", "-1"),
         ):  # fmt: skip
             assert one("RESTORE", *words) == redis.call("RESTORE", *words), words
-        rng = random.Random(5)
-        for key in ("big:stream", "big:list", "small:ints", "odd:zset", "big:hash"):
-            payload = one("DUMP", key).split(b"\r\n", 1)[1][:-2]
-            other = payload[:-1] + bytes([payload[-1] ^ 1])
-            assert one("RESTORE", "k", "0", other).startswith(b"-ERR DUMP payload")
-            for _ in range(60):
-                at = rng.randrange(len(payload) - 10)
-                data = payload[:at] + bytes([rng.randrange(256)]) + payload[at + 1 : -8]
-                data += crc64(data).to_bytes(8, "little")
-                reply = one("RESTORE", "k", "0", data, "REPLACE")
-                assert reply in (b"+OK\r\n", b"-ERR Bad data format\r\n"), reply
-                if reply == b"+OK\r\n":
-                    shown(one)
-            one("DEL", "k")
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_damaged_payload_is_refused_or_gives_a_usable_value(seed: int) -> None:
+    state, rng = State(), random.Random(seed)
+    source, sink = ours(state), ours(State())
+    fill(source, seed)
+    assert digest(rdb_file.read(rdb_file.write(state, {}))[0]) == digest(state)
+    for key in ("big:stream", "big:list", "small:ints", "odd:zset", "big:hash"):
+        payload = source("DUMP", key).split(b"\r\n", 1)[1][:-2]
+        other = payload[:-1] + bytes([payload[-1] ^ 1])
+        assert sink("RESTORE", "k", "0", other).startswith(b"-ERR DUMP payload")
+        for _ in range(amount(20 if key.startswith("big") else 60)):
+            at = rng.randrange(len(payload) - 10)
+            data = payload[:at] + bytes([rng.randrange(256)]) + payload[at + 1 : -8]
+            data += crc64(data).to_bytes(8, "little")
+            reply = sink("RESTORE", "k", "0", data, "REPLACE")
+            assert reply in (b"+OK\r\n", b"-ERR Bad data format\r\n"), reply
+            if reply == b"+OK\r\n":
+                shown(sink)
+        sink("DEL", "k")

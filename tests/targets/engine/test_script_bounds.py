@@ -12,9 +12,10 @@ from targets.engine.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forge
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.resp import Error
-from targets.engine.scripts import SECONDS_MAX
+from targets.engine.scripts import SECONDS_MAX, UNITS_MAX
 from targets.engine.served import served_by
 from targets.engine.version import REFERENCE, Version
+from tests.support.exploration import EXPLORING
 
 LONG = ("ran for too long", "not enough memory", "too big", "elements", "stack overflow", "at most")
 BOMBS = {
@@ -75,8 +76,13 @@ BOMBS = {
     "byte": "return #{string.byte(string.rep('x', 1e8), 1, -1)}",
     "upper": "local s=string.rep('x',2^25) for i=1,1e6 do s:upper() end return 1",
 }
-
-
+# These reach their expensive step at once, so a tenth of the limits tests the same. At night they
+# run with the full limits.
+IMMEDIATE = {
+    "find", "find, options", "match", "gmatch", "gsub", "gsub, replacement", "gfind", "pcall",
+    "xpcall", "loadstring", "bit", "redis.call", "rep, nan", "map, shared", "foreach",
+    "cjson.encode, shared", "cmsgpack.pack, shared",
+}  # fmt: skip
 WRONG = {
     r"return cmsgpack.unpack('\129\203\127\248\0\0\0\0\0\0\1')": "Bad data format in input",
     "return struct.unpack('>'..('bc0'):rep(21000), string.char(254)..('x'):rep(3e5))": "too short",
@@ -95,12 +101,18 @@ def engine() -> PythonEngine:
 
 
 @pytest.mark.parametrize("name", BOMBS)
-def test_a_script_ends_within_its_bounds(engine: PythonEngine, name: str) -> None:
+def test_a_script_ends_within_its_bounds(
+    engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
+    monkeypatch.setattr("targets.engine.scripts.UNITS_MAX", UNITS_MAX // divisor)
+    monkeypatch.setattr("targets.engine.scripts.SECONDS_MAX", SECONDS_MAX / divisor)
     began = time.process_time()
     reply = run(engine, BOMBS[name])
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LONG), reply
-    assert time.process_time() - began < SECONDS_MAX + 1
+    assert time.process_time() - began < SECONDS_MAX / divisor + 1
+    monkeypatch.undo()
     # Its garbage does not count against the next one.
     assert run(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
 

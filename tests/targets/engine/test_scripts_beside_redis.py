@@ -10,9 +10,9 @@ from targets.engine.resp import encode
 from targets.engine.state import State
 from tests.support.engine import execute
 from tests.support.live import Redis
-from tests.targets.engine.test_engine_beside_redis import port
+from tests.targets.engine.test_engine_beside_redis import redis, shared_port
 
-__all__ = ["port"]
+__all__ = ["redis", "shared_port"]
 
 SCRIPTS = [
     "return cjson.encode({1, 2, {a = 'x/\"\\\\'}, true, cjson.null, 1.5})",
@@ -72,13 +72,11 @@ SCRIPTS = [
 ]
 
 
+@pytest.mark.real
+@pytest.mark.smoke
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_a_script_returns_what_it_returns_on_redis(port: int, script: str) -> None:
-    redis = Redis(port)
-    try:
-        expected = redis.call("EVAL", script, "1", "k", "a")
-    finally:
-        redis.close()
+def test_a_script_returns_what_it_returns_on_redis(redis: Redis, script: str) -> None:
+    expected = redis.call("EVAL", script, "1", "k", "a")
     command = (b"EVAL", script.encode(), b"1", b"k", b"a")
     got = encode(execute(State(), command, 10**12, random.Random(0)).reply)
     assert got == expected

@@ -18,9 +18,8 @@ from harness.errors import EnvironmentFailed
 from harness.targets import TargetOptions
 from targets.control import Refreshed
 from targets.replicated.vanilla import Redis
+from tests.simulation.worlds import world
 from tests.support.daemon import Daemon, redis_process
-
-pytestmark = pytest.mark.real
 
 
 def start(binary: Path, root: Path, port: int, *more: str) -> Daemon:
@@ -45,6 +44,7 @@ async def attached(ports: list[int], folder: Path) -> AsyncIterator[Redis]:
         await env.close()
 
 
+@pytest.mark.real
 def test_two_primaries_are_told_before_the_replica_that_follows_the_other_one(
     tmp_path: Path, redis_server: Path
 ) -> None:
@@ -71,6 +71,7 @@ def test_two_primaries_are_told_before_the_replica_that_follows_the_other_one(
             process.stop()
 
 
+@pytest.mark.real
 def test_replicas_are_waited_for_while_their_primary_begins_another_history(
     tmp_path: Path, redis_server: Path
 ) -> None:
@@ -139,7 +140,7 @@ def test_what_was_asked_before_does_not_replace_a_newer_answer(
         await asyncio.gather(before, after)
         assert target.primary_of("n1") == "n1"
 
-    asyncio.run(scenario())
+    world().run(scenario())
 
 
 def test_what_was_asked_before_a_promotion_does_not_undo_it(tmp_path: Path) -> None:
@@ -162,9 +163,10 @@ def test_what_was_asked_before_a_promotion_does_not_undo_it(tmp_path: Path) -> N
         refreshed.outdate()
         return await asking
 
-    assert asyncio.run(scenario()) == "n2"
+    assert world().run(scenario()) == "n2"
 
 
+@pytest.mark.real
 def test_a_replica_that_is_promoted_before_its_first_copy_stays_the_primary(
     tmp_path: Path, redis_server: Path
 ) -> None:

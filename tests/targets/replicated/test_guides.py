@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 
 from targets.replicated.guides import Questions
+from tests.simulation.worlds import world
 
 
 def test_clients_that_ask_at_the_same_time_share_an_answer() -> None:
@@ -31,5 +32,5 @@ def test_clients_that_ask_at_the_same_time_share_an_answer() -> None:
         assert await other == "n2 2"
         assert await ask("n1") == "n1 3", "a later question is asked anew"
 
-    asyncio.run(scenario())
+    world().run(scenario())
     assert asked == ["n1", "n2", "n1"]

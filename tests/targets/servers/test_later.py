@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 
 from targets.engine.protocol import Outcome
 from targets.servers.later import Lane, Steps
+from tests.simulation.worlds import world
 
 
 def test_with_an_engine_that_answers_at_once_the_lane_is_never_busy() -> None:
@@ -49,7 +50,7 @@ def test_work_of_several_steps_is_isolated_from_what_comes_meanwhile() -> None:
         while lane.busy:
             await asyncio.sleep(0.001)
 
-    asyncio.run(main())
+    world().run(main())
     assert order == ["a0", "a1", "a2", "b0", "b1", "c0", "c1"]
 
 
@@ -69,5 +70,5 @@ def test_what_an_engine_raises_is_told() -> None:
         await asyncio.sleep(0.01)
         assert lane.busy, "nothing more is asked of it"
 
-    asyncio.run(main())
+    world().run(main())
     assert [str(e) for e in failed] == ["gone"]

@@ -17,6 +17,7 @@ from targets.engine.state import State
 from targets.engine.table import find
 from targets.replicated.redis_model.replication import Stream
 from tests.support.engine import execute
+from tests.support.exploration import amount
 
 NOW = 1_700_000_000_000
 NEVER = -(2**63)
@@ -224,7 +225,7 @@ COMMANDS = st.one_of(
 
 
 @given(st.lists(st.tuples(COMMANDS, st.integers(0, 200)), max_size=40), st.integers(0, 99))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=amount(150))
 def test_replaying_effects_reproduces_the_state(steps, seed: int) -> None:
     """A replica that executes the effects, with another clock and random generator, has an equal
     state."""
@@ -258,7 +259,7 @@ def test_every_command_has_an_arity_and_is_found_by_name() -> None:
 
 @given(st.lists(st.lists(st.binary(max_size=20), min_size=1, max_size=5), max_size=5),
        st.lists(st.integers(1, 40), max_size=20))  # fmt: skip
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=amount(150))
 def test_requests_are_parsed_the_same_however_bytes_are_split(commands, cuts) -> None:
     data = b"".join(pack(c) for c in commands)
     parser, found, position = RequestParser(), [], 0

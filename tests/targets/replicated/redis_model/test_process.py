@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from harness import campaign, plan_run
 from harness.history.events import FaultEnded
 from harness.history.record import Plan, PlannedFault
 from harness.spec import Spec
 
 
+@pytest.mark.real
 def test_nodes_are_processes_that_can_be_killed(tmp_path):
     spec = Spec(target="redis-model", environment="local", workload="set", time_limit_s=2.5, seed=1,
                 rate=100, options={"appendonly": "yes", "appendfsync": "always"})  # fmt: skip
@@ -15,6 +18,7 @@ def test_nodes_are_processes_that_can_be_killed(tmp_path):
     run = plan_run(tmp_path, "model")
     results = campaign.run(spec, run, plan=Plan(faults=(kill,)))
     assert results.valid is not False, results.why
+    assert results.claims["set"].valid is True, results.claims["set"].why
     (ended,) = [each.what for each in campaign.judge(run).recorded.events.of(FaultEnded)]
     assert ended.effective
     assert ended.effect["exit_code"] == -9
