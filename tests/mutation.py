@@ -23,6 +23,7 @@ import json
 import os
 import random
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
@@ -141,7 +142,8 @@ class Copy:
                 "-p", "no:cacheprovider", "--continue-on-collection-errors", "-q",
                 "--dist=loadgroup", *options]  # fmt: skip
         with self.log.open("wb") as log:
-            process = subprocess.Popen(argv, cwd=self.tree, env=env, stdout=log, stderr=log)
+            process = subprocess.Popen(argv, cwd=self.tree, env=env, stdout=log, stderr=log,
+                                       start_new_session=True)  # fmt: skip
             size, since = 0, time.monotonic()
             while process.poll() is None:
                 time.sleep(0.05)
@@ -151,7 +153,8 @@ class Copy:
                 silent = time.monotonic() - since > HANGS_S
                 if not measured and (silent or (heard and self.took_too_long())):
                     self.hung = silent
-                    subprocess.run(["pkill", "-9", "-f", str(self.folder / "venv/bin/python")])
+                    os.killpg(process.pid, signal.SIGKILL)
+                    process.wait()
         told = self.told()
         if process.returncode in (2, 3, 4) and not told:
             if measured:
