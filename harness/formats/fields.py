@@ -24,6 +24,7 @@ from harness.history.operations import NEMESIS
 
 SAMPLE_RECORDS: Final = 4000  # whose contents decide a role
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
+JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
 _STATUS_CODE: Final = re.compile(r"[2-5]\d\d")  # of HTTP
 _EVENT_TYPES: Final = names.INVOCATIONS | names.COMPLETIONS | {"ok", "fail", "info"}
@@ -103,6 +104,7 @@ class FieldMap:
             if name not in self.ignored_by_user
             and not names.is_metadata(name)
             and getattr(names.recognize(name), "role", None) not in ("duration", "final")
+            and not (self.has_events and name == JEPSEN_EXCEPTION)
         ]
 
     @cached_property

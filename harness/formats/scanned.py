@@ -23,7 +23,7 @@ from harness.errors import HistoryError
 from harness.formats import names, transactions
 from harness.formats.assembly import nil_reads_note
 from harness.formats.events import SORTED
-from harness.formats.fields import JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
+from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
 from harness.formats.layout import FieldOptions, Layout, Source
 from harness.formats.records import describe
 from harness.formats.text import check_lines
@@ -130,7 +130,7 @@ class Events(Scanned):
 
     def layout(self, path: Path) -> Layout | None:
         found = self.text.fields
-        others = [name for name in found if name not in JEPSEN_FIELDS]
+        others = [name for name in found if name not in (*JEPSEN_FIELDS, JEPSEN_EXCEPTION)]
         others = [name for name in others if not names.is_metadata(name)]
         if not self or (others and self._fields is None):
             return None
