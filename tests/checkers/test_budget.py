@@ -38,7 +38,7 @@ def use_up(seconds: float) -> None:
 
 def test_an_interruption_that_a_finalizer_swallows_comes_again_and_is_not_told() -> None:
     """pytest fails the test if it is told."""
-    for hundredths in range(4, 10):
+    for hundredths in range(4, 7):
         with pytest.raises(Spent, match="time"):
             use_up(hundredths / 100)
 

@@ -19,6 +19,7 @@ from harness.registry import load, names
 from tests.checkers.consistency import replicas
 from tests.checkers.isolation import definitions, rows
 from tests.cli.test_check import checked, jsonl, txn
+from tests.support.exploration import seeds
 from tests.support.model_cases import CASES
 
 Event = dict[str, Any]
@@ -128,7 +129,7 @@ def command(model: str, seed: int, folder: Path) -> list[str]:
 def test_a_wrong_type_gets_a_verdict_or_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str
 ) -> None:
-    for seed in range(5):
+    for seed in seeds(3, 30):
         code = run_command(command(model, seed, tmp_path))
         output = "".join(capsys.readouterr())
         assert code in (0, 1, 2, 254), (seed, output)

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from harness.checkers.files import Reading, check_file
 from harness.cli import run_command
 from harness.history import HistoryWriter, Op
+from tests.support.exploration import amount
 
 Asked = tuple[str, Any, Any]  # f, the value of the invocation, that of the answer
 
@@ -115,7 +116,7 @@ def test_an_exported_history_has_the_same_verdict(
     found = set()
 
     @given(histories(operations))
-    @settings(max_examples=40, deadline=None)
+    @settings(max_examples=amount(40), deadline=None)
     def check(ops: list[Op]) -> None:
         with tempfile.TemporaryDirectory() as folder:
             path = exported(ops, Path(folder), name)

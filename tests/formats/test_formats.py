@@ -17,6 +17,7 @@ from harness.formats import FORMATS, edn, jepsen, porcupine
 from harness.history import History
 from harness.native import _core
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
+from tests.support.exploration import amount, random_for
 
 DATA = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text() | st.floats(allow_nan=False,
@@ -256,7 +257,7 @@ def drawn_edn(rng: random.Random, depth: int = 0) -> str:
 
 
 def test_the_quick_reader_of_edn_returns_the_same_or_nothing() -> None:
-    rng = random.Random(1)
+    rng = random_for(1)
     read = refused = 0
     for _ in range(20_000):
         text = " ".join(f"{{:k {drawn_edn(rng)}}}" for _ in range(rng.randint(1, 3)))
@@ -282,7 +283,7 @@ def test_both_readers_of_edn_return_the_same_histories(monkeypatch: pytest.Monke
     if not files:
         pytest.skip(NO_PUBLIC_HISTORIES)
     quick = 0
-    for path in [path for path in files if path.stat().st_size < 300_000]:
+    for path in [path for path in files if path.stat().st_size < amount(30_000, 300_000)]:
         for how in ({}, {"independent": True}, {"nil_is_a_value": True}):
             monkeypatch.undo()
             found = jepsen.read_edn(path, **how)

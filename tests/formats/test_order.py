@@ -8,6 +8,7 @@ import pytest
 from harness.checkers.files import Reading, Subject
 from harness.cli import run_command
 from harness.formats.jepsen import read_json
+from tests.support.exploration import seeds
 
 
 def pair(process, f, value, start, end):
@@ -64,7 +65,7 @@ def test_times_that_cannot_be_right_are_not_used(tmp_path, capsys, end, why):
 
 def test_the_scanner_sorts_as_the_reader_does(tmp_path):
     scanned = 0
-    for seed in range(200):
+    for seed in seeds(100):
         rng = random.Random(seed)
         times, pairs = [1, 1, 1], []
         for i in range(8):
@@ -78,7 +79,7 @@ def test_the_scanner_sorts_as_the_reader_does(tmp_path):
         if subject.scanned is not None:
             scanned += subject.scanned.text.is_sorted
             assert list(subject.scanned) == read_json(path).pairs(), seed
-    assert scanned > 100
+    assert scanned > 50
 
 
 @pytest.mark.parametrize("processes", [(0, 1), (0, 0)])

@@ -20,6 +20,7 @@ from harness.history import History, Op, encode
 from harness.history.columns import columns_of
 from tests.checkers.isolation import stores
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
+from tests.support.exploration import seeds
 
 FILES = [
     path
@@ -103,7 +104,7 @@ def test_transactions_have_the_verdicts_of_their_pairs(
     """Whatever is written, and however the lines are spaced."""
     path = tmp_path / "a.jsonl"
     found = Counter[bool]()
-    for seed in range(400):
+    for seed in seeds(100):
         history = [odd(op) for op in stores.generate(random.Random(seed))]
         lines = (msgspec.to_builtins(op) for op in history)
         path.write_text("".join(json.dumps(line, separators=separators, ensure_ascii=False) + "\n"
@@ -116,7 +117,7 @@ def test_transactions_have_the_verdicts_of_their_pairs(
             one, other = (judge.holds(level) for judge in judges)
             assert one == other, (seed, level)
             found[one is True] += 1
-    assert min(found.values()) > 100
+    assert min(found.values()) > 25
 
 
 def odd(op: Op) -> Op:

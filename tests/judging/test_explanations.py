@@ -95,7 +95,7 @@ def test_a_duplicated_append_is_named(tmp_path, capsys, model, write, read, doub
         jsonl((0, "ok", write, "ab;"), (1, "ok", write, "cd;"), (1, "ok", read, None, doubled))
     )
     code, out = checked(file, capsys, "--model", model, "--json")
-    (witness,) = json.loads(out)["witnesses"]
+    (witness,) = json.loads(out.splitlines()[0])["witnesses"]
     assert (code, witness["id"]) == (1, "duplicated-write")
     assert "ab; twice" in witness["sentence"]
     assert "--initial" not in out

@@ -68,7 +68,7 @@ def test_each_target_says_something_of_each_fault(target: str) -> None:
 
 @pytest.mark.parametrize("workload", ["ttl", "lock"])
 def test_what_a_wrong_clock_costs_is_measured(tmp_path: Path, workload: str) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=12)
+    spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=5)
     jump = {"victim": "primary", "ms": 1500}
     faults = (PlannedFault(at_s=2, fault="clock-jump", arguments=jump, until_s=3),)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))

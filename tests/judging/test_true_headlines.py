@@ -20,10 +20,11 @@ from tests.judging.statements import false_statements
 from tests.judging.test_headline import with_events
 from tests.support.brute_force import random_history
 from tests.support.claims import MS, Row, overlapping
+from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
-HISTORIES_PER_CASE = 30
-HISTORIES_PER_WORKLOAD = 8
+HISTORIES_PER_CASE = amount(30, 100)
+HISTORIES_PER_WORKLOAD = amount(4)
 NODES = "n1", "n2", "n3"
 # A failed comparison that does not return the value has no form in the history of a run.
 MODELS = [name for name in CASES if "keeps-to-itself" not in name]
@@ -114,7 +115,7 @@ def test_there_are_at_least_a_thousand_histories() -> None:
 
 @pytest.mark.parametrize("name", MODELS)
 def test_headlines_of_a_model_are_true(name: str) -> None:
-    runs = list(islice(invalid_runs(name, random.Random(name)), HISTORIES_PER_CASE))
+    runs = list(islice(invalid_runs(name, random_for(name)), HISTORIES_PER_CASE))
     assert len(runs) == HISTORIES_PER_CASE
     assert [each for run in runs for each in false_in(*run)] == []
 
@@ -141,7 +142,7 @@ def invalid_claims(workload: str, rng: random.Random):
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_headlines_of_a_workload_are_true(workload: str) -> None:
     """This covers the checkers without a model, and the models lease, expiring and redis."""
-    runs = list(islice(invalid_claims(workload, random.Random(workload)), HISTORIES_PER_WORKLOAD))
+    runs = list(islice(invalid_claims(workload, random_for(workload)), HISTORIES_PER_WORKLOAD))
     assert len(runs) == HISTORIES_PER_WORKLOAD
     assert [each for run in runs for each in false_in(*run)] == []
 

@@ -5,6 +5,7 @@ HARNESS_SEED to a random number, and the same tests then try more seeds that nob
 """
 
 import os
+import random
 
 import pytest
 
@@ -22,6 +23,11 @@ def seeds(count, nightly=None):
     """Return the seeds of a property that must hold for every seed."""
     first = SEED or 0
     return range(first, first + amount(count, nightly))
+
+
+def random_for(name):
+    """Return the random generator of a property test."""
+    return random.Random(f"{name} {SEED}" if EXPLORING else name)
 
 
 def soak(*values, **options):

@@ -23,6 +23,7 @@ from harness.topology import Shard
 from harness.workloads.application import Application
 from harness.workloads.base import WorkloadOptions
 from targets.engine.model_recorded import RecordedCommands
+from tests.support.exploration import amount
 from tests.support.served import Served
 
 MS = 1_000_000
@@ -108,7 +109,7 @@ CLIENTS = st.fixed_dictionaries(
 
 
 @given(st.integers(0, 10**9), CLIENTS)
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=amount(20, 200), deadline=None)
 def test_a_right_server_is_never_accused(seed: int, options: dict[str, Any]) -> None:
     served = Served(random.Random(seed), **options)
     served.run(120)
@@ -125,7 +126,7 @@ def wrong_reply(reply: Any) -> Any:
 
 
 @given(st.integers(0, 10**9))
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=amount(12, 100), deadline=None)
 def test_a_wrong_reply_is_found(seed: int) -> None:
     """XADD chooses the id that it returns, and WATCH tells nothing: no reply of theirs is wrong."""
     rng = random.Random(seed)

@@ -19,6 +19,7 @@ from targets.engine.protocol import Context
 from targets.engine.resp import to_resp2
 from targets.engine.state import State
 from tests.checkers.claims.test_application_failovers import lost_by
+from tests.support.exploration import amount
 from tests.support.served import Served
 
 MS = 10**6
@@ -69,7 +70,7 @@ def shown(kept: list[list[str]], commands: list[list[str]]) -> str:
 
 
 @given(st.integers(0, 10**9), st.integers(0, 12), st.integers(1, 12))
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=amount(60, 600), deadline=None)
 def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) -> None:
     rng = random.Random(seed)
     commands = [command(rng, number) for number in range(1, kept + lost + 1)]

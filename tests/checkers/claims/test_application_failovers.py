@@ -19,6 +19,7 @@ from harness.history.recorded import Recorded
 from targets.engine.model_recorded import RecordedCommands
 from targets.engine.state import State
 from tests.checkers.claims.test_application import unique
+from tests.support.exploration import amount
 from tests.support.served import Served
 
 MS = 10**6
@@ -54,7 +55,7 @@ def with_primaries(served: Served, changes: list[tuple[int, str, str | None]]) -
 
 
 @given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=amount(12, 100), deadline=None)
 def test_several_failovers_lose_what_is_named_and_nothing_else(
     seed: int, counts: list[int]
 ) -> None:

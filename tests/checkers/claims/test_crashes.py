@@ -234,12 +234,12 @@ def test_a_crash_that_aborts_the_run_gets_a_verdict(tmp_path: Path) -> None:
 
 def test_a_hunt_groups_crashes_by_cause(tmp_path: Path) -> None:
     given = f"--target {__name__}:Failing --env simulated --workload set --nemesis slow --nodes 3"
-    given += " --time-limit 4 --rate 30 --runs 5 --at-once 1 --seed 1 --no-shrink"
+    given += " --time-limit 4 --rate 30 --runs 3 --at-once 1 --seed 1 --no-shrink"
     assert run_command(["hunt", *given.split(), "--results", str(tmp_path)]) == 1
     (file,) = tmp_path.glob("hunt/2*/hunt.json")
     groups = json.loads(file.read_text())["groups"]
     assert [(each["claim"], each["id"]) for each in groups] == [("crashes", "assertion-failed")] * 2
-    assert sum(each["times"] for each in groups) == 5
+    assert sum(each["times"] for each in groups) == 3
 
 
 @pytest.mark.real

@@ -30,11 +30,12 @@ from harness.models.register import CasRegister, Register
 from harness.models.set import GrowSet
 from harness.models.transactions import Transactions
 from tests.support.claims import Row, overlapping
+from tests.support.exploration import SEED
 
 TTL_MS = 12
 WRITING = ("write", "set", "add", "push", "append")
 ERROR_MS = 4  # by how much two readings of clocks may differ: each errs by half of it
-SAMPLE, SOAK = 400, 100_000
+SAMPLE, SOAK = 120, 10_000
 
 
 @dataclass(frozen=True)
@@ -453,7 +454,7 @@ def test_a_sample_of_histories_is_judged_as_defined(name: str) -> None:
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_many_histories_are_judged_as_defined(name: str) -> None:
-    compare(name, 2, SOAK)
+    compare(name, 2 + (SEED or 0), SOAK)
 
 
 @pytest.mark.parametrize("name", WORKLOADS)

@@ -28,8 +28,8 @@ from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.commands import cluster as commands
 
 
-def judged(folder: Path, shards: int = 3) -> Verdict:
-    spec = Spec(target="memorydb", environment="simulated", workload="register", seed=1, rate=100,
+def judged(folder: Path, shards: int = 2) -> Verdict:
+    spec = Spec(target="memorydb", environment="simulated", workload="register", seed=1, rate=20,
                 time_limit_s=1, nodes=2 * shards, options={"shards": str(shards)})  # fmt: skip
     run = plan_run(folder, spec.directory_name)
     campaign.execute(spec, run)

@@ -12,11 +12,10 @@ from harness.checkers.consistency.checker import Sessions
 from harness.history import History, Op
 from tests.checkers.consistency.definitions import MODELS, allows
 from tests.checkers.consistency.replicas import generate
+from tests.support import exploration
 
-MANY = [pytest.param(range(n, n + 5000), marks=pytest.mark.soak) for n in range(0, 100_000, 5000)]
 
-
-@pytest.mark.parametrize("seeds", [range(1200), *MANY], ids=lambda seeds: f"{seeds.start}-")
+@pytest.mark.parametrize("seeds", [exploration.seeds(600, 10000)], ids=["seeds"])
 def test_the_definitions_agree(seeds: range) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds:
@@ -65,7 +64,7 @@ def varied(seed: int) -> History:
     return of_registers(*drawn)
 
 
-@pytest.mark.parametrize("seeds", [range(1000), *MANY], ids=lambda seeds: f"{seeds.start}-")
+@pytest.mark.parametrize("seeds", [exploration.seeds(1000, 10000)], ids=["seeds"])
 def test_causal_models_are_those_of_the_definitions(seeds: range) -> None:
     models = "causal-convergence", "causal-memory", "causal"
     verdicts: Counter[tuple[bool, ...]] = Counter()

@@ -14,6 +14,7 @@ from harness.history import History, Op
 from harness.history.operations import Pair
 from harness.models import counter
 from harness.models.set import Set
+from tests.support.exploration import seeds
 
 
 def subsets(items: list) -> list[tuple]:
@@ -104,7 +105,7 @@ def _more(a: Pair, b: Pair) -> bool:
 @pytest.mark.parametrize("model", ["g-set", "pn-counter"])
 def test_verdicts_agree_with_brute_force(model: str) -> None:
     is_set, outcomes = model == "g-set", Counter()
-    for seed in range(2500):
+    for seed in seeds(800, 10_000):
         history, marks = generate(Random(seed), is_set=is_set)
         pairs = history.pairs()
         adds = [p for p in pairs if p.invoke.f == "add" and p.type != "fail"]
@@ -139,10 +140,10 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
             # What remains undecided is an element that only a read after the final reads saw.
             assert is_set, seed
             assert any(_more(r, finals[0]) for r in reads), seed
-        if verdict.valid is False and seed < 1000:
+        if verdict.valid is False:
             stronger = Set() if is_set else counter.Counter()
             assert linearizability.check(history, stronger).valid is False, seed
-    assert min(outcomes[each] for each in (True, False, "unknown")) > 200
+    assert min(outcomes[each] for each in (True, False, "unknown")) > 60
 
 
 @pytest.mark.parametrize("largest", [6, 10**15])

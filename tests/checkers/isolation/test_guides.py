@@ -12,6 +12,7 @@ from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import LEVELS
 from harness.history.operations import History, Op
 from tests.checkers.isolation import runs, stores
+from tests.support.exploration import amount
 
 
 def hot_rows(count: int) -> History:
@@ -43,7 +44,7 @@ def hot_rows(count: int) -> History:
 
 @pytest.mark.parametrize("level", ["causal", "read-atomic", "snapshot-isolation", "serializable"])
 def test_a_level_holds_where_a_stronger_one_is_shown_sooner(level: str) -> None:
-    levels = Levels(hot_rows(3000).pairs())
+    levels = Levels(hot_rows(amount(600, 3000)).pairs())
     assert not levels._executed
     assert levels.holds(level) is True
     assert levels.holds("strict-serializable") is True

@@ -23,6 +23,7 @@ from harness.models.register import Register
 from tests.checkers.isolation import runs, stores
 from tests.checkers.isolation.definitions import drawn, history, holds
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
+from tests.support import exploration
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 WEAK = ("strong-session-read-committed", "read-atomic", "causal")  # as AWDIT defines them
@@ -180,10 +181,9 @@ def test_a_cycle_is_explained() -> None:
 
 
 # A soak has parts: pytest dumps the stacks of a test that takes 100 s.
-MANY = [pytest.param(range(n, n + 2000), marks=pytest.mark.soak) for n in range(300, 100_300, 2000)]
 
 
-@pytest.mark.parametrize("seeds", [range(300), *MANY], ids=lambda seeds: str(seeds.start))
+@pytest.mark.parametrize("seeds", [exploration.seeds(200, 5000)], ids=["seeds"])
 def test_the_definitions_agree(seeds: range) -> None:
     """Every level gives small histories the verdict that its definition gives them."""
     verdicts: Counter[tuple[str, bool]] = Counter()
@@ -199,7 +199,7 @@ def test_the_definitions_agree(seeds: range) -> None:
     assert len(verdicts) == 2 * (len(LEVELS) - 2)  # both verdicts of each
 
 
-@pytest.mark.parametrize("seeds", [range(600), *MANY], ids=lambda seeds: str(seeds.start))
+@pytest.mark.parametrize("seeds", [exploration.seeds(250, 5000)], ids=["seeds"])
 def test_what_stores_do_agrees(seeds: range) -> None:
     """Every level judges the histories of stores with bugs as an oracle does that tries all runs
     of such a store."""

@@ -12,11 +12,10 @@ from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.verdict import UNKNOWN
 from harness.history import History
 from tests.checkers.isolation import stores
+from tests.support import exploration
 
-MANY = [pytest.param(range(n, n + 1000), marks=pytest.mark.soak) for n in range(60, 10_060, 1000)]
 
-
-@pytest.mark.parametrize("seeds", [range(60), *MANY], ids=lambda seeds: str(seeds.start))
+@pytest.mark.parametrize("seeds", [exploration.seeds(60, 1000)], ids=["seeds"])
 def test_an_execution_with_stale_reads_shows_what_holds(seeds: range) -> None:
     shown: Counter[str] = Counter()
     for seed in seeds:

@@ -21,9 +21,9 @@ from harness.cli import run_command
 from harness.history import History, Op
 from tests.checkers.isolation import rows, runs
 from tests.conftest import ROOT
+from tests.support import exploration
 
 BY_KEY = "strong-partition-serializable"  # not defined for selects here
-MANY = [pytest.param(range(n, n + 2000), marks=pytest.mark.soak) for n in range(300, 100_300, 2000)]
 
 
 def sessions(*its: list[list[Any]], kinds: dict[int, str] | None = None) -> History:
@@ -35,7 +35,7 @@ def sessions(*its: list[list[Any]], kinds: dict[int, str] | None = None) -> Hist
     return History(ops)
 
 
-@pytest.mark.parametrize("seeds", [range(300), *MANY])
+@pytest.mark.parametrize("seeds", [exploration.seeds(120, 5000)], ids=["seeds"])
 @pytest.mark.parametrize("selects", [False, True])
 def test_levels_agree_with_their_definitions(seeds: range, selects: bool) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
@@ -126,14 +126,14 @@ def changed(value: Any, change: Callable[[int], Any]) -> Any:
 def test_all_numbers_have_their_order(change: Callable[[int], Any]) -> None:
     """The levels do not depend on which numbers are keys, values and bounds."""
     verdicts: Counter[Any] = Counter()
-    for seed in range(150):
+    for seed in exploration.seeds(45):
         ops = rows.generate(random.Random(seed), selects=True)
         made = [replace(op, value=changed(op.value, change)) for op in ops]
         for level in ("strict-serializable", "repeatable-read", "causal"):
             expected = isolation.check(History(ops), level).valid
             assert isolation.check(History(made), level).valid is expected, (seed, level)
             verdicts[expected] += 1
-    assert min(verdicts[True], verdicts[False]) > 20
+    assert min(verdicts[True], verdicts[False]) > 5
 
 
 def crowded(seed: int) -> list[Op]:

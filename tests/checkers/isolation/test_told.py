@@ -18,11 +18,11 @@ from harness.native import _core
 from tests.checkers.isolation import rows, stores
 from tests.checkers.isolation.clauses import Clauses, transactions
 from tests.checkers.isolation.proofs import Proof
+from tests.support import exploration
 
 Steps = list[list[Any]]
 
 # A soak has parts: pytest dumps the stacks of a test that takes 100 s.
-MANY = [pytest.param(range(n, n + 1000), marks=pytest.mark.soak) for n in range(300, 8300, 1000)]
 
 
 HISTORIES = (
@@ -33,7 +33,7 @@ HISTORIES = (
 )
 
 
-@pytest.mark.parametrize("seeds", [range(300), *MANY], ids=lambda seeds: str(seeds.start))
+@pytest.mark.parametrize("seeds", [exploration.seeds(300, 3000)], ids=["seeds"])
 def test_each_clause_holds_and_each_cycle_contradicts(seeds: range) -> None:
     told: Counter[str] = Counter()
     clauses = 0

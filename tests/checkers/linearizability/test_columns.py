@@ -28,6 +28,7 @@ from harness.models.register import CasRegister, Register
 from harness.native import _core
 from tests.support.brute_force import linearizable as brute_force
 from tests.support.brute_force import random_history
+from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
 
@@ -80,9 +81,9 @@ def test_failed_operations_are_left_out_and_a_failed_cas_is_kept_on_request() ->
 @pytest.mark.parametrize("name", CASES)
 def test_columns_are_judged_as_entries_are(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(f"columns {name}")
+    rng = random_for(f"columns {name}")
     verdicts = set()
-    for _ in range(150):
+    for _ in range(amount(35, 400)):
         keys = [random_history(model, ask, answer, rng, rng.randint(1, 7)) for _ in range(3)]
         ops: list[tuple[int, int, Op]] = []
         for k, entries in enumerate(keys):
@@ -132,7 +133,7 @@ class Plain:
 )  # fmt: skip
 def test_a_model_need_not_declare_the_versions_of_its_operations(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(f"plain {name}")
+    rng = random_for(f"plain {name}")
     for _ in range(300):
         entries = random_history(model, ask, answer, rng, rng.randint(2, 8))
         outcome = decide_entries(entries, Plain(model), Budget())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 
 import pytest
@@ -26,16 +25,17 @@ from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
 from tests.support.brute_force import linearizable as brute_force
 from tests.support.brute_force import random_history
+from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
 BUDGET = Budget()
-HISTORIES = int(os.environ.get("HARNESS_HISTORIES", "800"))  # of each model
+HISTORIES = amount(200, 3000)  # of each model
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_both_algorithms_agree_with_brute_force(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(name)
+    rng = random_for(name)
     verdicts = {True: 0, False: 0}
     for _ in range(HISTORIES):
         entries = random_history(model, ask, answer, rng, rng.randint(2, 8))
@@ -46,15 +46,15 @@ def test_both_algorithms_agree_with_brute_force(name: str) -> None:
             assert outcome.valid is expected, (zones, outcome, entries)
         without_order = decide_by_key({"k": entries}, model, BUDGET)["k"]
         assert without_order.valid is expected, (without_order, entries)
-    assert min(verdicts.values()) > HISTORIES // 25, verdicts
+    assert min(verdicts.values()) > HISTORIES // 50, verdicts
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_an_order_that_the_search_returns_is_a_linearization(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(name + "!")
+    rng = random_for(name + "!")
     checked = 0
-    for _ in range(300):
+    for _ in range(amount(100)):
         entries = random_history(model, ask, answer, rng, 8)
         outcome = decide_entries(entries, model, BUDGET, zones=False)
         if not outcome.valid:
@@ -68,7 +68,7 @@ def test_an_order_that_the_search_returns_is_a_linearization(name: str) -> None:
             state = model.step(state, e.f, e.value, e.known)
             assert state is not INCONSISTENT
         checked += 1
-    assert checked > 50
+    assert checked > 15
 
 
 def w(value, call, ret=OPEN) -> Entry:

@@ -15,6 +15,7 @@ from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.linearizability.shrink import shrunk
 from harness.models.set import Set
 from tests.support.brute_force import linearizable
+from tests.support.exploration import amount
 
 
 def recorded(rng: random.Random, clients: int, operations: int) -> list[Entry]:
@@ -65,7 +66,7 @@ def judged(entries: list[Entry]) -> Outcome:
 
 @pytest.mark.parametrize("clients", [5, 10, 15, 30, 100, 500])
 def test_busy_clients_need_no_search(clients: int) -> None:
-    for seed in range(3):
+    for seed in range(amount(1)):
         found = snapshots.decided(recorded(random.Random(1_000 * clients + seed), clients, 2_000))
         assert found is not None
         assert found.valid is True

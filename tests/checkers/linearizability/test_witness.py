@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import random
-
 import pytest
 from msgspec.structs import replace
 
@@ -34,6 +32,7 @@ from harness.registry import load
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 from tests.support.brute_force import linearizable as brute_force
 from tests.support.brute_force import random_history
+from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
 
@@ -50,9 +49,9 @@ def with_pairs(entries: list[Entry]) -> list[Entry]:
 @pytest.mark.parametrize("name", CASES)
 def test_a_witness_is_a_violation_and_none_of_its_reads_can_be_removed(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(f"witness {name}")
+    rng = random_for(f"witness {name}")
     found = 0
-    while found < 40:
+    while found < amount(12, 150):
         entries = sorted(
             with_pairs(random_history(model, ask, answer, rng, 8)), key=lambda e: e.call
         )
@@ -80,9 +79,9 @@ def test_the_witness_of_a_counter_has_every_acknowledged_addition() -> None:
 @pytest.mark.parametrize("name", [n for n, (m, *_) in CASES.items() if isinstance(m, Projectable)])
 def test_dropping_a_value_never_creates_a_violation(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(f"projection {name}")
+    rng = random_for(f"projection {name}")
     checked = 0
-    while checked < 200:
+    while checked < amount(70):
         entries = random_history(model, ask, answer, rng, 7)
         if not brute_force(entries, model):
             continue
@@ -182,9 +181,9 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
 def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
     """It stays a violation when each update that it omits is added as an open operation."""
     model, ask, answer = CASES[name]
-    rng = random.Random(f"context {name}")
+    rng = random_for(f"context {name}")
     found = 0
-    while found < 60:
+    while found < amount(12, 200):
         history = with_pairs(random_history(model, ask, answer, rng, 8))
         entries = [
             replace(e, value=(*e.value[:2], rng.choice([e.value[0], e.value[2]])))
@@ -244,7 +243,7 @@ def test_a_linearizable_history_has_no_refuted_window(
     """A window is refuted only if it is a violation from every initial state."""
     monkeypatch.setattr(shrink, "WINDOWS", (2, 4, 6))
     model, ask, answer = CASES[name]
-    rng = random.Random(f"window {name}")
+    rng = random_for(f"window {name}")
     checked = refuted = 0
     while checked < 400:
         entries = sorted(random_history(model, ask, answer, rng, 9), key=lambda e: e.call)
@@ -287,9 +286,9 @@ def most_completed(entries: list[Entry], model: Model, state: object) -> int:
 @pytest.mark.parametrize("name", CASES)
 def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> None:
     model, ask, answer = CASES[name]
-    rng = random.Random(f"prefix {name}")
+    rng = random_for(f"prefix {name}")
     found = 0
-    while found < 30:
+    while found < amount(8, 100):
         entries = with_pairs(sorted(random_history(model, ask, answer, rng, 8),
                                     key=lambda e: e.call))  # fmt: skip
         outcome = decide_entries(entries, model, Budget())

@@ -26,8 +26,9 @@ from harness.running.resolving import make_workload, promises_of
 from harness.spec import Spec, World
 from tests.checkers.claims.recorded.lies import KINDS, OF_WORKLOADS, told, without_answers
 from tests.checkers.claims.recorded.oracle import ORACLES, explained
+from tests.support.exploration import seeds
 
-SAMPLE, SOAK = 12, 500
+SAMPLE, SOAK = 12, 200
 A_RUN = 100  # lies about one run
 # Operations take long enough to overlap.
 WORLD = World(low_ns=500_000, high_ns=5_000_000)
@@ -129,7 +130,7 @@ MANY = [pytest.param(w, marks=APART) if w in ("queue", "stream") else w for w in
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("workload", MANY)
 def test_many_lies_about_recorded_runs_are_judged_as_defined(workload: str) -> None:
-    for seed in range(2, 2 + SOAK // A_RUN):
+    for seed in seeds(SOAK // A_RUN, SOAK // A_RUN):
         found = compare(workload, seed, A_RUN)
         assert not found.missed
         assert not found.accused
