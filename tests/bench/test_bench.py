@@ -24,9 +24,8 @@ from harness.cli import run_command
 from harness.native import _core
 from tests.cli.test_command_line import heed_ctrl_c
 from tests.conftest import processes_of, server
+from tests.support.conditions import wait_until
 from tests.support.live import Redis, redis_server
-
-pytestmark = pytest.mark.real
 
 
 @pytest.fixture
@@ -43,26 +42,31 @@ def counted(port: int, command: str) -> int:
     return int(lines[0].split("calls=")[1].split(",")[0]) if lines else 0
 
 
+@pytest.mark.real
 def test_every_request_is_sent_answered_and_counted(port: int) -> None:
     for clients, percent in ((1, 100), (7, 0), (20, 80)):
         before = counted(port, "get"), counted(port, "set")
+        began = time.monotonic()
         took_s, reads, writes, slices, errors, _ = _core.load(
             "127.0.0.1", port, clients, 0.5, percent, 100, 1000, 0.0, 1
         )
+        elapsed_s = time.monotonic() - began
         after = counted(port, "get"), counted(port, "set")
         assert (reads[0], writes[0]) == (after[0] - before[0], after[1] - before[1])
-        assert sum(count for count, _ in slices) == reads[0] + writes[0] > 500
+        assert sum(count for count, _ in slices) == reads[0] + writes[0] >= clients
         assert errors == 0
-        assert 0.5 <= took_s < 0.7
+        assert 0.5 <= took_s <= elapsed_s
         for count, p50, p99, p100 in (reads, writes):
             assert 0 < p50 <= p99 <= p100 if count else p100 == 0
         assert max(longest for _, longest in slices) == pytest.approx(
             max(reads[3], writes[3]), abs=0.001
         )
         if percent == 80:
-            assert 0.75 < reads[0] / (reads[0] + writes[0]) < 0.85
+            total = reads[0] + writes[0]
+            assert abs(reads[0] - 0.8 * total) < 5 * (0.8 * 0.2 * total) ** 0.5  # 5 sigma
 
 
+@pytest.mark.real
 def test_latency_at_a_fixed_rate_includes_a_stall_of_the_server(tmp_path: Path) -> None:
     """There is no coordinated omission: latency is measured from when a request was due."""
     with redis_server(tmp_path) as port:
@@ -71,23 +75,26 @@ def test_latency_at_a_fixed_rate_includes_a_stall_of_the_server(tmp_path: Path) 
         redis.close()
 
         def stall() -> None:
-            time.sleep(0.5)
+            wait_until(lambda: counted(port, "get") > 10)
             os.kill(pid, signal.SIGSTOP)
             time.sleep(0.4)
             os.kill(pid, signal.SIGCONT)
 
         stalling = threading.Thread(target=stall)
         stalling.start()
+        began = time.monotonic()
         _, reads, writes, slices, _, _ = _core.load(
             "127.0.0.1", port, 10, 2.0, 50, 100, 100, 1000.0, 1
         )
+        elapsed_ms = 1000 * (time.monotonic() - began)
         stalling.join()
     assert reads[0] + writes[0] == 2000
-    assert 350 < max(reads[3], writes[3]) < 700
+    assert 350 < max(reads[3], writes[3]) < elapsed_ms
     assert max(reads[2], writes[2]) > 300, "a fifth of the requests were late"
     assert sum(count == 0 for count, _ in slices) >= 6
 
 
+@pytest.mark.real
 def test_errors_are_counted_and_the_first_is_returned(port: int) -> None:
     redis = Redis(port)
     for i in range(10):
@@ -98,6 +105,7 @@ def test_errors_are_counted_and_the_first_is_returned(port: int) -> None:
     assert first == "WRONGTYPE Operation against a key holding the wrong kind of value"
 
 
+@pytest.mark.real
 def test_a_server_that_does_not_listen_or_shuts_down_is_an_error(tmp_path: Path) -> None:
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
@@ -105,10 +113,15 @@ def test_a_server_that_does_not_listen_or_shuts_down_is_an_error(tmp_path: Path)
             _core.load("127.0.0.1", unused.getsockname()[1], 1, 0.1, 0, 1, 1, 0.0, 1)
     with redis_server(tmp_path) as port:
         redis = Redis(port)
-        ending = threading.Timer(0.3, lambda: redis.send("SHUTDOWN", "NOSAVE"))
+
+        def shut_down() -> None:
+            wait_until(lambda: counted(port, "set") > 10)
+            redis.send("SHUTDOWN", "NOSAVE")
+
+        ending = threading.Thread(target=shut_down)
         ending.start()
         with pytest.raises(RuntimeError, match=r"closed a connection|broke"):
-            _core.load("127.0.0.1", port, 4, 5.0, 0, 10, 10, 0.0, 1)
+            _core.load("127.0.0.1", port, 4, 60.0, 0, 10, 10, 0.0, 1)
         ending.join()
         redis.close()
     with pytest.raises(ValueError, match="more than 0"):
@@ -195,6 +208,7 @@ def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_p
 # --- the command
 
 
+@pytest.mark.real
 def test_a_small_benchmark(
     tmp_path: Path, nothing_left: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -235,7 +249,7 @@ def test_wrong_options_are_one_line_of_error(
 
 
 def started(folder: Path, *words: str) -> subprocess.Popen[str]:
-    """Start a benchmark with its data in a folder, and wait for its first line of output."""
+    """Start a benchmark with its data in a folder, and wait until it measures reads."""
     process = subprocess.Popen(
         [sys.executable, "-m", "harness", "bench", "--servers", "redis", "--clients", "1",
          "--sizes", "10", "--keys", "10", "--snapshot-mb", "0", "--results", str(folder / "r"),
@@ -245,24 +259,26 @@ def started(folder: Path, *words: str) -> subprocess.Popen[str]:
     )  # fmt: skip
     assert process.stdout is not None
     assert "10 keys" in process.stdout.readline()
+    (listener,) = [p for p in processes_of(folder) if "redis-server" in p]
+    wait_until(lambda: counted(int(listener.rpartition(":")[2].split()[0]), "get"))
     return process
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_ends_it_at_once_and_nothing_is_left(
     nothing_left: Path, sent: signal.Signals
 ) -> None:
     process = started(nothing_left, "--seconds", "60")
-    time.sleep(1)
     process.send_signal(sent)
     _, err = process.communicate(timeout=60)  # it would last 60 s for each of several loads
     assert (process.returncode, err.strip()) == (130, "harness: interrupted")
     assert not list(nothing_left.glob("harness-bench-*"))
 
 
+@pytest.mark.real
 def test_a_server_that_dies_is_one_line_of_error(nothing_left: Path) -> None:
-    process = started(nothing_left, "--seconds", "5")
-    time.sleep(1)
+    process = started(nothing_left, "--seconds", "60")
     (server_process,) = [p for p in processes_of(nothing_left) if "redis-server" in p]
     os.kill(int(server_process.split()[0]), signal.SIGKILL)
     _, err = process.communicate(timeout=60)

@@ -21,17 +21,17 @@ from harness.cli.commands import run_command
 from harness.results import is_replaceable
 from tests.conftest import ROOT
 
-SIMULATED = ("--env", "simulated", "--time-limit", "2", "--seed", "1")
-VALID = ("--target", "memorydb", "--workload", "register", *SIMULATED)
-# Asynchronous replication, which a failover shows.
-LOSES = ("--target", "redis-model", "--workload", "set", "--nemesis", "partition,failover",
-         "--env", "simulated", "--time-limit", "6", "--seed", "1")  # fmt: skip
+SIMULATED = ("--env", "simulated", "--workload", "set", "--rate", "100", "--time-limit", "1",
+             "--seed", "1")  # fmt: skip
+VALID = ("--target", "redis-model", *SIMULATED)
+# The only node has no persistence, so the first kill loses all acknowledged writes.
+LOSES = (*VALID, "--nodes", "1", "--nemesis", "kill,slow", "--interval", "0.3", "--time-limit", "2")
 KNOWN = """
 [[known]]
 claim = "set"
 target = "redis-*"
-nemesis = "partition,failover"
-why = "replication is asynchronous"
+nemesis = "kill,slow"
+why = "there is no persistence"
 [[known]]
 claim = "linearizable"
 """
@@ -55,8 +55,8 @@ SITUATIONS = {
     "unknown is allowed": Situation([*VALID, "--require-ok", "100000", "--allow-unknown"], 0,
                                     "unknown", (0, 0, 1)),
     "a fault too few": Situation(
-        [*VALID, "--nemesis", "kill", "--require-fault", "kill=9"], 2, "unknown", (0, 1, 0),
-        "kill faults had an effect, 9 are required",
+        [*VALID, "--nemesis", "slow", "--require-fault", "slow=9"], 2, "unknown", (0, 1, 0),
+        "slow faults had an effect, 9 are required",
     ),
     "too slow": Situation([*VALID, "--max-p99", "0.001ms"], 1, "invalid", (1, 0, 0),
                           "0.001 are allowed"),
@@ -68,7 +68,7 @@ SITUATIONS = {
     "known to fail elsewhere": Situation([*LOSES, "--baseline", "elsewhere.toml"], 1, "invalid",
                                          (2, 0, 0)),
     "expected to be invalid": Situation([*LOSES, "--expect", "invalid"], 0, "invalid", (0, 0, 0)),
-    "not reached": Situation(["--nodes", "127.0.0.1:1"], 253, "error", (0, 1, 0), "127.0.0.1:1"),
+    "not reached": Situation(["--nodes", "./none.sock"], 253, "error", (0, 1, 0), "none.sock"),
     "wrong usage": Situation(["--workload", "mine"], 254, "error", (0, 1, 0), "mine"),
 }  # fmt: skip
 
@@ -78,7 +78,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     (tmp_path / "known.toml").write_text(KNOWN)
-    (tmp_path / "any.toml").write_text('[[known]]\nclaim = "*"\nnemesis = "failover,partition"')
+    (tmp_path / "any.toml").write_text('[[known]]\nclaim = "*"\nnemesis = "slow,kill"')
     half = '[[known]]\nclaim = "set"\n[[known]]\nclaim = "sets"'
     (tmp_path / "half.toml").write_text(half)
     elsewhere = ('target = "redis"', 'workload = "queue"', 'nemesis = "none"')
@@ -190,6 +190,7 @@ def test_a_pipe_gets_one_document_and_is_not_replaced(folder: Path) -> None:
     assert counts(folder / "j.xml") == (0, 0, 0)
 
 
+@pytest.mark.real
 def test_a_full_disk_behind_standard_output_is_one_line(folder: Path) -> None:
     command = [sys.executable, "-m", "harness", "run", *VALID, "--junit", "j.xml"]
     with Path("/dev/full").open("w") as full:
@@ -200,6 +201,7 @@ def test_a_full_disk_behind_standard_output_is_one_line(folder: Path) -> None:
     assert counts(folder / "j.xml") == (0, 0, 0)
 
 
+@pytest.mark.real
 def test_the_exit_code_is_that_of_all_files_if_only_the_first_line_is_read(folder: Path) -> None:
     assert run_command(["run", *VALID, "--quiet"]) == 0
     (run,) = (folder / "results").glob("*/2*")
@@ -209,6 +211,7 @@ def test_the_exit_code_is_that_of_all_files_if_only_the_first_line_is_read(folde
     assert subprocess.run(["bash", "-c", command], check=False).returncode == 0
 
 
+@pytest.mark.real
 def test_nobody_reads_what_is_printed(folder: Path) -> None:
     """The reader of a pipe may leave, as `head` does: the other runs are made all the same."""
     command = [sys.executable, "-m", "harness", "run", *LOSES, "--test-count", "2", "--quiet",

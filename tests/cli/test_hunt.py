@@ -19,7 +19,6 @@ from harness.hunt.groups import _marker, _regression_test
 from harness.results import Run
 from harness.spec import Spec
 from harness.targets import hunting_of
-from tests.conftest import server
 
 BUG = "reply-before-commit"
 HUNT = ["hunt", "--target", "memorydb", "--bug", BUG, "--workload", "register", "--nemesis",
@@ -39,6 +38,7 @@ def passes(test: Path) -> bool:
     return done.returncode == 0
 
 
+@pytest.mark.real
 def test_what_is_found_is_shrunk_and_gets_a_test_and_the_hunt_goes_on(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -75,8 +75,22 @@ def test_nothing_is_found_where_nothing_is_wrong(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     given = ["--target", "memorydb", "--workload", "set", "--nemesis", "none", "--time-limit", "1"]
-    assert run_command(["hunt", *given, "--runs", "2", "--at-once", "1"]) == 0
+    fixed = ["--rate", "100", "--seed", "1"]
+    assert run_command(["hunt", *given, *fixed, "--runs", "2", "--at-once", "1"]) == 0
     assert "2 valid" in capsys.readouterr().out
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+def test_a_hunt_of_redis_runs_real_servers(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Without `--env`, as documented: the hunt once chose the simulator, which can't run Redis."""
+    given = ["--workload", "set", "--nemesis", "none", "--time-limit", "2", "--rate", "200"]
+    assert run_command(["hunt", "--target", "redis", *given, "--seed", "1", "--runs", "1"]) == 0
+    assert "1 valid" in capsys.readouterr().out
+    (runs,) = folder.glob("results/hunt/2*/runs.jsonl")
+    assert len(runs.read_text().splitlines()) == 1
 
 
 FRAGILE = """
@@ -113,7 +127,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     (folder / "falling.py").write_text(FRAGILE)
     given = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
              "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip
-    assert run_command(["hunt", *given, "--runs", "1", "--at-once", "1"]) == 2
+    assert run_command(["hunt", *given, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
     assert "a process ended by itself in 1 run" in capsys.readouterr().out
     (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
     assert "n3 ended by itself" in report.read_text()
@@ -170,7 +184,7 @@ COMMAND = "--command 'BINARY --bind {host} --port {port}'"
     ],
 )
 def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
-    monkeypatch: pytest.MonkeyPatch, options: str, environment: str
+    monkeypatch: pytest.MonkeyPatch, redis_server: Path, options: str, environment: str
 ) -> None:
     specs: list[Spec] = []
 
@@ -180,7 +194,7 @@ def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
         return found
 
     monkeypatch.setattr(hunt, "_hunt", plan_only)
-    words = shlex.split(options.replace("BINARY", str(server("redis-7.0"))))
+    words = shlex.split(options.replace("BINARY", str(redis_server)))
     run_command(["hunt", "--at-once", "1", *words])
     assert [spec.environment for spec in specs] == [environment] * 3
     assert not any(spec.options for spec in specs if spec.program)
@@ -197,6 +211,7 @@ def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPa
     assert Draws("redis", 1, given).next().options == {}
 
 
+@pytest.mark.real
 def test_other_commands_take_a_results_folder_with_a_hunt_and_a_matrix(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -14,11 +14,9 @@ from harness.cli.commands import run_command
 from harness.report import overview
 from harness.results.listing import Entry, entries
 
-SIMULATED = ("--", "--env", "simulated", "--time-limit", "4")
+SIMULATED = ("--", "--env", "simulated", "--time-limit", "4", "--rate", "100")
 TWO = ("--target", "memorydb", "--target", "redis-model", "--workload", "set")
 FAULTS = ("--nemesis", "partition,failover")
-
-pytestmark = pytest.mark.real
 
 
 @pytest.fixture(autouse=True)
@@ -28,6 +26,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.real
 def test_combinations_run_and_are_shown_together(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -55,6 +54,7 @@ def test_combinations_run_and_are_shown_together(
     assert suites == [f"{k}-set-partition,failover{n}" for k in kinds for n in ("", " (2)")]
 
 
+@pytest.mark.real
 def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "mine.py").write_text(
         "import signal\nfrom harness.workloads.register import Register\n"
@@ -68,6 +68,7 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
     assert "it was ended by SIGKILL" in (folder / "j.xml").read_text()
 
 
+@pytest.mark.real
 def test_a_matrix_may_be_a_file(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "m.toml").write_text(
         '[[matrix]]\ntargets = ["memorydb"]\nnemeses = ["none", "kill"]\n'
@@ -77,6 +78,7 @@ def test_a_matrix_may_be_a_file(folder: Path, capsys: pytest.CaptureFixture[str]
     assert "memorydb-register-kill  1 of 1" in capsys.readouterr().out
 
 
+@pytest.mark.real
 def test_a_run_without_a_verdict_is_worse_than_any(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -112,11 +114,13 @@ def test_a_plan_is_a_test_of_its_own(folder: Path, capsys: pytest.CaptureFixture
         '[{"at_s": 0.2, "fault": "kill", "arguments": {}, "until_s": 0.6}]'
     )
     short = ["run", "--target", "memorydb", "--env", "simulated", "--time-limit", "1", "--quiet"]
+    short += ["--rate", "50"]
     run_command(short)
     run_command([*short, "--plan", "p.json"])
     assert sorted(e.nemesis for e in entries(folder / "results")) == ["none", "plan"]
 
 
+@pytest.mark.real
 def test_what_does_not_run_is_told(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     code = run_command(["matrix", "--target", "mars", "--junit", "j.xml", *SIMULATED])
     assert code == 254
@@ -155,6 +159,7 @@ def test_wrong_usage_is_one_line(
 # --- going on
 
 
+@pytest.mark.real
 def test_an_interrupted_matrix_goes_on_where_it_was(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -17,6 +17,7 @@ from harness.cli.run import command as run_options
 from harness.cli.run import make_spec, read_application, read_faults, read_login
 from harness.errors import UsageError
 from harness.spec import Spec
+from tests.support.exploration import amount
 
 # Parameters of `harness run` that are not of the specification.
 BESIDE = ("test_count", "repeat", "trace", "results_dir", "form", "junit", "summary", "baseline",
@@ -84,7 +85,7 @@ OPTIONS = [
 ]  # fmt: skip
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=amount(50, 750))
 @given(st.tuples(*OPTIONS))
 def test_the_printed_command_gives_the_same_specification(options: tuple[list[str], ...]) -> None:
     words = [word for each in options for word in each]

@@ -6,16 +6,18 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 
+from harness.cli import run_command
 from harness.environments import shell
 from harness.errors import UsageError
 from tests.conftest import require
 from tests.support import dockerd, hosts
+from tests.support.conditions import PROGRESS
 
 
 @dataclass
@@ -30,7 +32,7 @@ class Ran:
 
     def complaints(self) -> list[str]:
         """Return the lines of stderr without those of progress, which a slow start prints."""
-        return [line for line in self.err.splitlines() if not line.startswith("starting ")]
+        return [line for line in self.err.splitlines() if not PROGRESS.match(line)]
 
     def effects(self, fault: str) -> int:
         counts = self.results["claims"]["coverage"]["evidence"]["faults"]
@@ -55,6 +57,26 @@ def harness(
         ran.folder = (folder / report).parent
         ran.results = json.loads((ran.folder / "results.json").read_text())
     return ran
+
+
+Refused = Callable[..., tuple[int, str]]
+
+
+@pytest.fixture
+def refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> Refused:
+    """`harness run` in this process, with options that it rejects: it returns the exit code and
+    the only line of error."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])  # commands add the folder, for a user's modules
+
+    def run(*options: str) -> tuple[int, str]:
+        code = run_command(["run", *options])
+        (line,) = Ran(code, *capfd.readouterr()).complaints()
+        return code, line
+
+    return run
 
 
 @pytest.fixture(scope="session")

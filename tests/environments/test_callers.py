@@ -20,7 +20,7 @@ from harness.environments.proxy_control import ProxyControl
 pytestmark = pytest.mark.real
 SENDS = """
 import socket, sys, time
-time.sleep(0.5)  # until the proxy knows this process
+sys.stdin.read()  # until the proxy knows this process
 connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
 connection.sendall(b"x" * int(sys.argv[2]))
 time.sleep(20)
@@ -28,14 +28,14 @@ time.sleep(20)
 
 
 @contextlib.contextmanager
-def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[int]:
-    """A process group that sends as many bytes to a port; its id."""
+def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[subprocess.Popen]:
+    """A process group that sends as many bytes to a port when its input is closed."""
     argv = [sys.executable, "-c", SENDS, str(port), str(size)]
     if launcher:
         argv = ["sh", "-c", '"$@"; true', "sh", *argv]
-    process = subprocess.Popen(argv, start_new_session=True)
+    process = subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True)
     try:
-        yield process.pid
+        yield process
     finally:
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
@@ -43,7 +43,7 @@ def sender(port: int, size: int, *, launcher: bool = False) -> Iterator[int]:
 
 async def reaches(proxy: ProxyControl, pair: tuple[str, str], **wanted: int) -> None:
     """Wait until the statistics of a link are these."""
-    for _ in range(200):
+    for _ in range(1000):
         stats = (await proxy.stats())[pair]
         if stats.items() >= wanted.items():
             return
@@ -76,8 +76,9 @@ def test_links_of_processes_that_share_a_port_are_cut_one_by_one(tmp_path: Path,
             port = ports[bus]
             await proxy.apply({"s": frozenset({"b"})})
             with sender(port, 1000) as a, sender(port, 500, launcher=True) as b:
-                await proxy.guard("a", a, guard=True)
-                await proxy.guard("b", b, guard=True)
+                for name, process in (("a", a), ("b", b)):
+                    await proxy.guard(name, process.pid, guard=True)
+                    process.stdin.close()
                 await reaches(proxy, ("a", "s"), passed=1000, held_now=0)
                 await reaches(proxy, ("b", "s"), passed=0, held_now=500)
                 await proxy.heal()

@@ -22,13 +22,13 @@ from tests.conftest import require
 from tests.environments.conftest import Ran, harness
 from tests.environments.test_docker import commands
 from tests.support.dockerd import Engine
+from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.leftovers import differences, snapshot
 from tests.test_shop import TESTS
 
-pytestmark = pytest.mark.real
 ROOT = Path(__file__).resolve().parents[2]
-SHORT = ("--workload", "set", "--seed", "1")
+SHORT = ("--workload", "set", "--rate", "200", "--seed", "1")
 WATCH = """SENTINEL MONITOR shop {host} 6379 2
 SENTINEL SET shop down-after-milliseconds 1000
 SENTINEL SET shop failover-timeout 6000
@@ -110,7 +110,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     assert "no Sentinel runs in these containers" in ran.err
 
 
-@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])
 def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     engine: Engine, tmp_path: Path, tls: bool
 ) -> None:

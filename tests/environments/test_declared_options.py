@@ -46,8 +46,9 @@ def harness(installed: Path, *words: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
+@pytest.mark.real
 def test_an_installed_environment_has_options_that_no_central_file_knows(installed: Path) -> None:
-    words = ("--target", "redis-model", "--workload", "set", "--time-limit", "2", "--seed", "1")
+    words = ("--target", "redis-model", "--workload", "set", "--time-limit", "1", "--seed", "1")
     ran = harness(installed, "run", *words, "--racks", "a, b,c,d")
     assert ran.returncode == 0, ran.stderr
     stored = json.loads((installed / "results" / "latest" / "test.json").read_text())
@@ -95,36 +96,32 @@ def test_the_command_line_has_the_declared_options() -> None:
         assert taken[option.flag].name == option.name
 
 
-@pytest.mark.parametrize(
-    ("declared", "why"),
-    [
-        ("tests.extensions.racks_options:OPTIONS", "racks has --racks, too"),
-        ("made('given')", "Place has given, too"),
-        ("made('no-field')", "'no-field' can't be the name of a field"),
-        ("made('zone', flag='zone')", "'zone' can't be a flag: begin it with --"),
-        ("made('zone', kind='number')", "--zone: 'number' is none of text, names, switch"),
-        ("made('zone'), made('zone')", "another option has --zone, too"),
-        ("tests.extensions.racks_options:NONE", "has no attribute 'NONE'"),
-        ("tests.extensions.racks_options:__doc__", "'str' object has no attribute 'name'"),
-        (
-            "tests.extensions.racks:OPTIONS",
-            "can't load the option 'wrong': ",
-        ),
-    ],
-)
-def test_wrong_declarations_break_no_command(installed: Path, declared: str, why: str) -> None:
-    if ":" not in declared:
-        made = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
-        text = f"from harness.options import Option\n{made}\nOPTIONS = [{declared}]\n"
-        (installed / "wrong_options.py").write_text(text)
-        declared = "wrong_options:OPTIONS"
+WRONG = {
+    "tests.extensions.racks_options:OPTIONS": "racks has --racks, too",
+    "made('given')": "Place has given, too",
+    "made('no-field')": "'no-field' can't be the name of a field",
+    "made('zone', flag='zone')": "'zone' can't be a flag: begin it with --",
+    "made('zone', kind='number')": "--zone: 'number' is none of text, names, switch",
+    "made('zone'), made('zone')": "another option has --zone, too",
+    "tests.extensions.racks_options:NONE": "has no attribute 'NONE'",
+    "tests.extensions.racks_options:__doc__": "'str' object has no attribute 'name'",
+    "tests.extensions.racks:OPTIONS": "can't load the option 'wrong8': ",
+}
+
+
+def test_wrong_declarations_break_no_command(installed: Path) -> None:
+    made = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
     with (installed / "racks-1.0.dist-info" / "entry_points.txt").open("a") as file:
-        file.write(f"wrong = {declared}\n")
+        for i, declared in enumerate(WRONG):
+            text = f"from harness.options import Option\n{made}\nOPTIONS = [{declared}]\n"
+            if ":" not in declared:
+                (installed / f"wrong{i}.py").write_text(text)
+            file.write(f"wrong{i} = {declared if ':' in declared else f'wrong{i}:OPTIONS'}\n")
     ran = harness(installed, "run", "--help")
     assert "--racks" in ran.stdout
-    (line,) = ran.stderr.splitlines()
-    assert line.startswith("warning: the options of wrong are left out: ")
-    assert why in line
+    for i, (line, why) in enumerate(zip(ran.stderr.splitlines(), WRONG.values(), strict=True)):
+        assert line.startswith(f"warning: the options of wrong{i} are left out: ")
+        assert why in line
 
 
 def test_containers_come_before_hosts_and_what_runs_before_what_is_started() -> None:

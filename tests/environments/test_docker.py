@@ -8,9 +8,9 @@ import shlex
 import socket
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -24,19 +24,21 @@ from harness.environments.files_needed import PACKAGES, package_files, server_fi
 from harness.environments.ports import LOOPBACK, Ports
 from harness.inputs.credentials import Credentials
 from tests.cells import SECRETS, reference
-from tests.environments.conftest import Ran, harness
+from tests.environments.conftest import Ran, Refused, harness
+from tests.environments.plans import in_turn, lossy_failover
+from tests.support.conditions import recorded, wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
+from tests.support.exploration import amount
 from tests.support.leftovers import differences, snapshot
 
-pytestmark = pytest.mark.real
 ROOT = Path(__file__).resolve().parents[2]
-SHORT = ("--env", "docker", "--time-limit", "6", "--interval", "0.8", "--seed", "2")
+DOCKER = ("--env", "docker")
 
 
 def run(engine: Engine, folder: Path, *options: str, env: dict[str, str] | None = None) -> Ran:
     whole = {**engine.env, **(env or {})}
-    return harness(folder, *options, *SHORT, prefix=engine.prefix, env=whole)
+    return harness(folder, *DOCKER, *options, prefix=engine.prefix, env=whole)
 
 
 @pytest.fixture
@@ -49,7 +51,7 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Path) -> None:
-    ran = run(engine, tmp_path, "--target", "memorydb", "--nemesis", "partition-log,kill")
+    ran = run(engine, tmp_path, "--target", "memorydb", *in_turn(tmp_path, "partition-log", "kill"))
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-log") >= 1
     assert ran.effects("kill") >= 1
@@ -60,7 +62,7 @@ def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Pat
 @pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_redis_loses_what_wait_confirmed(engine: Engine, tmp_path: Path) -> None:
-    ran = run(engine, tmp_path, "--workload", "wait", "--nemesis", "partition,failover")
+    ran = run(engine, tmp_path, "--workload", "wait", *lossy_failover(tmp_path))
     assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["linearizable"]["valid"] is False
 
@@ -77,7 +79,7 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
         for chunk in engine.client().images.get(made).save():
             file.write(chunk)
     ran = run(engine, tmp_path, "--target", "valkey", "--image", str(tmp_path / "valkey.tar"),
-              "--nemesis", "disconnect")  # fmt: skip
+              *in_turn(tmp_path, "disconnect"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("disconnect") >= 1
 
@@ -93,7 +95,8 @@ def commands(section: str) -> list[list[str]]:
 
 
 def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_path: Path) -> None:
-    """The documented commands, on containers with compose's labels, names and network."""
+    """The documented commands, on containers with compose's labels, names and network. Short plans
+    replace their random faults."""
     client = engine.client()
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--appendonly", "yes", "--appendfsync",
@@ -110,18 +113,19 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
         network="shop_front", labels=labels, remove=True,
     )  # fmt: skip
     before = snapshot(client=client)
-    doctor, plain, faults, lossy_failover = commands("Your docker-compose.yml as it is")
+    doctor, plain, faults, failover = commands("Your docker-compose.yml as it is")
     assert doctor == ["harness", "doctor"]
     ran = harness(tmp_path, command="doctor", prefix=engine.prefix, env=engine.env)
     assert "yes  --env docker" in ran.out
     run = partial(harness, tmp_path, prefix=engine.prefix, env=engine.env)
-    assert run(*plain[2:]).code == 0
-    ran = run(*faults[2:])
+    assert faults == [*plain, "--nemesis", "partition-one-way,kill"]
+    assert failover == [*plain, "--workload", "wait", "--nemesis", "partition,failover"]
+    ran = run(*plain[2:], *in_turn(tmp_path, "partition-one-way", "kill"))
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-one-way") >= 1
     assert ran.effects("kill") >= 1
     assert differences(before, snapshot(client=client)) == {}
-    ran = run(*lossy_failover[2:])
+    ran = run(*failover[2:-2], *lossy_failover(tmp_path))
     assert ran.code == 1, ran.out + ran.err
     assert "(shop-redis-1)" in (ran.folder / "test.json").read_text()
     assert differences(before, snapshot(client=client)) == {}
@@ -163,7 +167,7 @@ def test_a_container_of_several_networks_loses_all_and_gets_them_back(
     for name in ("two-redis-1", "two-replica-1"):
         second.connect(name, aliases=[f"{name}-on-the-second"])
     before = snapshot(client=client)
-    ran = run(engine, tmp_path, "--compose-project", "two", "--nemesis", "disconnect")
+    ran = run(engine, tmp_path, "--compose-project", "two", *in_turn(tmp_path, "disconnect"))
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("disconnect") >= 1
     assert differences(before, snapshot(client=client)) == {}
@@ -178,10 +182,12 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     binary = find_server("redis")
     made = image.ensure(client, server_files(binary))
     names = engine.compose(made, "gone", {"redis": [str(binary), "--protected-mode", "no"]})
-    timer = threading.Timer(5, client.containers.get(names[0]).remove, kwargs={"force": True})
-    timer.start()
-    ran = run(engine, tmp_path, "--compose-project", "gone", "--max-recovery", "5")
-    timer.join()
+    options = ("--compose-project", "gone", "--max-recovery", "5", "--time-limit", "6")
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run, engine, tmp_path, *options)
+        wait_until(lambda: b'"ok"' in recorded(tmp_path))
+        client.containers.get(names[0]).remove(force=True)
+    ran = running.result()
     assert ran.code == 2, ran.out + ran.err
     assert "the log of n1 vanished" in ran.out
 
@@ -192,14 +198,16 @@ def test_the_reference_in_containers_of_somebody_else_is_audited(
     client = engine.client()
     changes = [f"ENV PYTHONPATH={PACKAGES}", *(f"ENV {n}={v!r}" for n, v in SECRETS.items())]
     engine.compose(image.ensure(client, package_files(), changes), "memorydb", reference(3))
-    for _ in range(2):  # the log of the second run holds the entries of the first one
+    # At night a second run follows, whose log has the entries of the first.
+    for fault in ("partition-az", "pause")[: amount(1, 2)]:
         ran = run(engine, tmp_path, "--target", "memorydb", "--compose-project", "memorydb",
-                  "--nemesis", "partition-az,pause", env=SECRETS)  # fmt: skip
+                  *in_turn(tmp_path, fault), env=SECRETS)  # fmt: skip
         assert ran.code == 0, ran.out + ran.err
-        assert ran.effects("partition-az") >= 1
+        assert ran.effects(fault) >= 1
         assert ran.results["claims"]["log-audit"]["valid"] is True
 
 
+@pytest.mark.real
 def test_containers_are_told_apart_by_what_answers(tmp_path: Path, redis_server: Path) -> None:
     """Also where they want a password, as the data nodes may."""
     reserved = Ports()
@@ -250,16 +258,17 @@ def test_the_control_path_is_cut_by_nothing(engine: Engine, tmp_path: Path) -> N
     ],
 )
 def test_wrong_options_are_refused_in_a_line(
-    options: tuple[str, ...], said: str, engine: Engine, tmp_path: Path
+    options: tuple[str, ...], said: str, engine: Engine, refused: Refused, monkeypatch
 ) -> None:
-    ran = run(engine, tmp_path, *options)
-    assert ran.code == 254, ran.out + ran.err
-    assert said in ran.err
-    assert len(ran.complaints()) == 1
+    monkeypatch.setenv("DOCKER_HOST", engine.env["DOCKER_HOST"])
+    code, line = refused(*DOCKER, *options)
+    assert code == 254, line
+    assert said in line
 
 
+@pytest.mark.real
 def test_without_an_engine_it_says_what_to_do(tmp_path: Path) -> None:
-    ran = harness(tmp_path, *SHORT, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
+    ran = harness(tmp_path, *DOCKER, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
     assert ran.code == 254
     assert "no Docker engine answers: start dockerd, or set DOCKER_HOST" in ran.err
     assert len(ran.complaints()) == 1

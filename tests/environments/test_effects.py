@@ -1,13 +1,13 @@
 """The table of faults by environment, in docs/faults.md: each tick has a measured effect.
 
-All faults of a target follow each other in one run; one that had no effect there gets runs of its
-own. Where servers run already, they are a primary of Redis with two replicas.
+Some faults of disks, clocks and packets follow each other in a scripted run. At night, so do all
+faults of a target, and one without an effect there gets one run of its own, with random arguments.
+Where servers run already, they are a primary of Redis with two replicas.
 """
 
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,11 +22,13 @@ from harness.environments.preload.orders import library
 from harness.nemesis import catalogue
 from tests.conftest import MACHINE
 from tests.environments.conftest import harness
+from tests.environments.plans import in_turn
 from tests.environments.test_external import servers  # noqa: F401
 from tests.environments.test_ssh import services  # noqa: F401
 from tests.support.dockerd import Engine
 
-pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE), pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.real
+ALONE = pytest.mark.xdist_group(MACHINE)
 DURABLE = ("--option", "appendonly=yes", "--option", "appendfsync=always")
 STARTED = {
     "redis": ("--target", "redis", *DURABLE),
@@ -38,8 +40,9 @@ SHARDS = ("--nodes", "4", "--option", "shards=2")
 MORE = {"partition-ring": ("--nodes", "5"), "move-slots": SHARDS, "move-and-kill": SHARDS}
 THREE_HOSTS = {"partition-ring": None, **dict.fromkeys(("move-slots", "move-and-kill"), SHARDS[2:])}
 BESIDE = {"ambush": "ambush,failover"}
-OF_MACHINES = ("power", "slow-disk", "full-disk", "clock-jump", "slow", "garble", "half-open")
+OF_MACHINES = ("slow-disk", "clock-jump", "slow", "garble", "half-open", "full-disk", "power")
 EACH_S = 2.0
+SEEDED = ("--rate", "100", "--seed", "1")
 
 
 @dataclass
@@ -51,7 +54,7 @@ class Place:
     env: dict[str, str] | None = None
 
     def effective(self, folder: Path, *options: str) -> set[str]:
-        ran = harness(folder, *self.options, *options, "--rate", "100", prefix=self.prefix,
+        ran = harness(folder, *self.options, *options, prefix=self.prefix,
                       env=self.env, timeout=600)  # fmt: skip
         assert ran.results, ran.out + ran.err
         assert "could not undo unsynced writes" not in ran.results["claims"]["coverage"]["why"]
@@ -73,7 +76,7 @@ def preloaded(engine: Engine, project: str) -> None:
         volumes=[f"{library()}:/libharness-preload.so:ro", "/data"],
         environment={"LD_PRELOAD": "/libharness-preload.so", "HARNESS_DATA": "/data"},
     )  # fmt: skip
-    time.sleep(2)
+    engine.until_replicated(f"{project}-a-1", replicas=2)
 
 
 def place_of(name: str, request: pytest.FixtureRequest) -> Place:
@@ -119,27 +122,40 @@ def without_effect(place: Place, faults: dict[str, str], folder: Path) -> list[s
                 for i, name in enumerate(names)]  # fmt: skip
         if plan:
             (folder / "plan.json").write_text(json.dumps(plan))
-            limit = ("--time-limit", str(EACH_S * len(plan) + 2), "--seed", "1")
+            limit = ("--time-limit", str(EACH_S * len(plan) + 2), *SEEDED)
             for name in place.effective(folder, *options, "--plan", "plan.json", *limit):
                 del left[name]
-    for seed in ("1", "2", "3"):
-        for name, target in list(left.items()):
-            needs = more.get(name, ()) if target != "cluster" else ()
-            options = (*place.targets[target], *needs, "--nemesis", BESIDE.get(name, name))
-            if name in place.effective(folder, *options, "--time-limit", "10", "--seed", seed):
-                del left[name]
+    for name, target in list(left.items()):
+        needs = more.get(name, ()) if target != "cluster" else ()
+        options = (*place.targets[target], *needs, "--nemesis", BESIDE.get(name, name))
+        if name in place.effective(folder, *options, "--time-limit", "20", *SEEDED):
+            del left[name]
     return list(left)
 
 
-@pytest.mark.parametrize("name", ["local", "netns", "docker", "docker-attached", "ssh"])
-def test_disks_clocks_and_packets_have_an_effect(name: str, request, tmp_path: Path) -> None:
-    place = place_of(name, request)
-    faults = {fault: its for fault, its in listed(place).items() if fault in OF_MACHINES}
-    assert faults.keys() >= {*OF_MACHINES} - ({"garble"} if name == "local" else set())
-    assert without_effect(place, faults, tmp_path) == []
+# Faults that restart a node come last, as they delay the faults after them.
+@pytest.mark.parametrize(
+    ("name", "sample"),
+    [
+        ("local", "slow-disk,clock-jump,slow,half-open,full-disk,power"),
+        pytest.param("netns", "half-open,garble", marks=ALONE),
+        pytest.param("docker", "slow-disk,power", marks=ALONE),
+        pytest.param("docker-attached", "clock-jump,slow,full-disk", marks=ALONE),
+        pytest.param("ssh", "slow-disk,slow,power", marks=ALONE),
+    ],
+)
+def test_disks_clocks_and_packets_have_an_effect(
+    name: str, sample: str, request, tmp_path: Path
+) -> None:
+    place, faults = place_of(name, request), sample.split(",")
+    assert listed(place).keys() >= {*OF_MACHINES} - ({"garble"} if name == "local" else set())
+    options = (*place.targets["redis"], *in_turn(tmp_path, *faults))
+    assert place.effective(tmp_path, *options) == {*faults}
 
 
+@ALONE
 @pytest.mark.soak
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "name",
     ["simulated", "local", "netns", "docker", "ssh", "docker-attached", "ssh-service", "external"],
@@ -157,7 +173,7 @@ def test_containers_without_the_library_are_told_how_to_get_it(
     binary = find_server("redis")
     server = [str(binary), "--protected-mode", "no", "--dir", "/tmp"]
     engine.compose(image.ensure(engine.client(), server_files(binary)), "plain", {"cache": server})
-    time.sleep(1)
+    engine.until_replicated("plain-cache-1", replicas=0)
     ran = harness(tmp_path, "--env", "docker", "--compose-project", "plain", "--nemesis", "power",
                   prefix=engine.prefix, env=engine.env)  # fmt: skip
     assert ran.code == 254

@@ -18,18 +18,17 @@ from harness.errors import UsageError
 from harness.results.listing import entries
 from harness.spec import Place, Spec
 from tests.conftest import server
-from tests.environments.conftest import harness
+from tests.environments.conftest import Refused, harness
+from tests.environments.plans import in_turn
+from tests.support.conditions import closed_port
 from tests.support.daemon import redis_process
-
-pytestmark = pytest.mark.real
-SHORT = ("--time-limit", "6", "--interval", "0.8", "--seed", "2")
 
 
 class Servers:
     def __init__(self, ports: list[int]) -> None:
         self.ports = ports
         self.nodes = ",".join(f"{LOOPBACK}:{port}" for port in ports)
-        self.clients = [redis.Redis(port=port) for port in ports]
+        self.clients = [redis.Redis(LOOPBACK, port) for port in ports]
 
     def roles(self) -> list[str]:
         return [client.role()[0].decode() for client in self.clients]
@@ -49,7 +48,7 @@ def servers(tmp_path: Path) -> Iterator[Servers]:
                 binary, tmp_path / f"server{i}", port, "--enable-debug-command", "local", *more
             )
             stack.callback(process.stop)
-            client = stack.enter_context(redis.Redis(port=port))
+            client = stack.enter_context(redis.Redis(LOOPBACK, port))
             process.until(partial(_stands, client), "the replica has not followed")
         made = Servers(ports)
         yield made
@@ -62,6 +61,7 @@ def _stands(client: redis.Redis) -> bool:
     return role[0] == b"master" or role[3] == b"connected"
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     "fault",
     ["partition-client", "reset", "server-failover", "client-pause", "debug-sleep", "config-set"],
@@ -70,7 +70,7 @@ def test_a_fault_has_an_effect_and_is_taken_back(
     fault: str, servers: Servers, tmp_path: Path
 ) -> None:
     settings = [client.config_get("*") for client in servers.clients]
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", fault, *SHORT)
+    ran = harness(tmp_path, "--nodes", servers.nodes, *in_turn(tmp_path, fault, length_s=1.5))
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects(fault) >= 1
     assert ("reset (clients only)" in ran.out) is (fault == "reset")
@@ -80,11 +80,13 @@ def test_a_fault_has_an_effect_and_is_taken_back(
     assert sum(client.dbsize() for client in servers.clients) == 0
 
 
+@pytest.mark.real
 def test_a_partition_that_can_cut_off_clients_only_is_told_as_that_everywhere(
     servers: Servers, tmp_path: Path
 ) -> None:
     junit, summary = tmp_path / "junit.xml", tmp_path / "summary.md"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "partition", "--time-limit", "4",
+    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "partition", "--time-limit", "3",
+                  "--interval", "0.5", "--rate", "200", "--seed", "1",
                   "--junit", str(junit), "--summary", str(summary))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.folder is not None
@@ -95,6 +97,7 @@ def test_a_partition_that_can_cut_off_clients_only_is_told_as_that_everywhere(
     assert ran.results["tested"]["links"].keys() == {"clients"}
 
 
+@pytest.mark.real
 def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
     servers: Servers, tmp_path: Path
 ) -> None:
@@ -103,9 +106,9 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
         '[freeze]\nbegin = "touch $PWD/frozen; echo $HARNESS_PRIMARY > $PWD/$HARNESS_STEP"\n'
         'heal = "rm $PWD/frozen"\nprobe = "test -e $PWD/frozen"\n'
     )
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "freeze,nothing",
+    ran = harness(tmp_path, "--nodes", servers.nodes, *in_turn(tmp_path, "freeze", "nothing"),
                   "--fault-commands", str(file), "--fault-command", "nothing",
-                  "begin=true;heal=true;probe=false", *SHORT)  # fmt: skip
+                  "begin=true;heal=true;probe=false")  # fmt: skip
     assert ran.effects("freeze") >= 1
     assert ran.effects("nothing") == 0
     assert (ran.code, ran.results["valid"]) == (2, "unknown")  # one kind had no effect
@@ -115,6 +118,7 @@ def test_a_command_of_the_user_is_a_fault_with_a_measured_effect(
     assert '"probe"' in (ran.folder / "history.jsonl").read_text()
 
 
+@pytest.mark.real
 def test_of_two_faults_that_change_the_same_the_second_is_skipped(
     servers: Servers, tmp_path: Path
 ) -> None:
@@ -129,8 +133,8 @@ def test_of_two_faults_that_change_the_same_the_second_is_skipped(
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps(faults))
     command = "begin=touch on;heal=rm on;probe=test -e on"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--plan", str(plan), "--time-limit", "6",
-                  "--fault-command", "mine", command)  # fmt: skip
+    ran = harness(tmp_path, "--nodes", servers.nodes, "--plan", str(plan), "--time-limit", "5",
+                  "--rate", "200", "--fault-command", "mine", command)  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     counts = ran.results["claims"]["coverage"]["evidence"]["faults"]
     assert (counts["config-set"]["effective"], counts["config-set"]["skipped"]) == (2, 2)
@@ -138,6 +142,7 @@ def test_of_two_faults_that_change_the_same_the_second_is_skipped(
     assert servers.clients[0].config_get("*") == settings
 
 
+@pytest.mark.real
 def test_a_command_that_failed_halfway_is_healed_in_the_end(
     servers: Servers, tmp_path: Path
 ) -> None:
@@ -151,12 +156,13 @@ def test_a_command_that_failed_halfway_is_healed_in_the_end(
     assert not (tmp_path / "on").exists()
 
 
+@pytest.mark.real
 def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path) -> None:
     """A tool may load the machine in the background until the fault is healed."""
     probe = "grep -q sleep /proc/$(cat pid)/cmdline"  # a zombie has none
     command = f"begin=sleep 77 & echo $! >pid;heal=kill $(cat pid);probe={probe}"
-    ran = harness(tmp_path, "--nodes", servers.nodes, "--nemesis", "load", "--fault-command",
-                  "load", command, *SHORT)  # fmt: skip
+    ran = harness(tmp_path, "--nodes", servers.nodes, "--fault-command", "load", command,
+                  *in_turn(tmp_path, "load"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("load") >= 1
 
@@ -174,27 +180,28 @@ def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path)
     ],
 )  # fmt: skip
 def test_what_is_not_possible_is_refused_in_a_line(
-    options: tuple[str, ...], said: str, tmp_path: Path
+    options: tuple[str, ...], said: str, refused: Refused
 ) -> None:
     if "--nemesis" not in options:
         options = (*options, "--nemesis", "x")
-    ran = harness(tmp_path, "--nodes", "127.0.0.1:1,127.0.0.1:2", *options)
-    assert ran.code == 254, ran.err
-    assert said in ran.err
-    assert len(ran.complaints()) == 1
+    with closed_port() as one, closed_port() as other:
+        code, line = refused("--nodes", f"{LOOPBACK}:{one},{LOOPBACK}:{other}", *options)
+    assert code == 254, line
+    assert said in line
 
 
+@pytest.mark.real
 def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
-    servers: Servers, tmp_path: Path
+    servers: Servers, refused: Refused
 ) -> None:
     primary, *replicas = servers.nodes.split(",")
-    ran = harness(tmp_path, "--nodes", ",".join(replicas))
-    assert (ran.code, len(ran.err.splitlines())) == (254, 1)
-    assert f"none of them claims to be a primary: they follow {primary}: give that" in ran.err
+    code, line = refused("--nodes", ",".join(replicas))
+    assert code == 254
+    assert f"none of them claims to be a primary: they follow {primary}: give that" in line
     servers.clients[0].config_set("requirepass", "word")
-    ran = harness(tmp_path, "--nodes", primary)
-    assert (ran.code, len(ran.err.splitlines())) == (253, 1)
-    assert "n1 refuses the login (Authentication required): give the password by HAR" in ran.err
+    code, line = refused("--nodes", primary)
+    assert code == 253
+    assert "n1 refuses the login (Authentication required): give the password by HAR" in line
 
 
 def test_a_fault_between_clients_and_a_server_with_tls_is_not_refused_for_the_proxys_name() -> None:

@@ -19,15 +19,18 @@ from harness.binaries import find_server
 from harness.environments.docker import image
 from harness.environments.files_needed import server_files
 from tests.conftest import MACHINE
+from tests.environments import short_watchdog
 from tests.environments.test_external import Servers, servers  # noqa: F401
 from tests.environments.test_ssh import services, settled, state  # noqa: F401
+from tests.support.conditions import recorded, wait_until
 from tests.support.dockerd import Engine
+from tests.support.exploration import seeds, soak
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import differences, snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
 GONE_S = 60.0
-LASTS_S = 8.0  # a run, from its start to its report
+LATEST_S = 8.0  # a run, from its start to its report
 
 
 @dataclass
@@ -38,26 +41,46 @@ class Case:
     env: dict[str, str] = field(default_factory=dict)
 
 
-def kill_at(case: Case, folder: Path, after_s: float) -> float:
-    """Start a run, kill it, and return after how many seconds nothing of it was left."""
+def kill_when(case: Case, folder: Path, is_due: Callable[[], object], limit: str = "60") -> None:
+    """Start a run, kill it as soon as a condition holds, and wait until nothing of it is left."""
     before = case.see()
-    argv = [*case.prefix, sys.executable, "-m", "harness", "run", *case.options, "--time-limit",
-            "5", "--interval", "0.7", "--results", str(folder)]  # fmt: skip
-    process = subprocess.Popen(
-        argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True,
-        env={**os.environ, **case.env},
-    )  # fmt: skip
-    time.sleep(after_s)
-    process.send_signal(signal.SIGKILL)
-    process.wait()
+    argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
+            "--time-limit", limit, "--interval", "0.7", "--rate", "100", "--results",
+            str(folder)]  # fmt: skip
+    with subprocess.Popen(argv, start_new_session=True, env={**os.environ, **case.env}) as process:
+        try:
+            wait_until(is_due)
+        finally:
+            process.kill()
+    until_restored(case, before)
+
+
+def until_restored(case: Case, before: dict[str, object]) -> None:
     began = time.monotonic()
     while found := differences(before, case.see()):
-        assert time.monotonic() - began < GONE_S, (after_s, found)
+        assert time.monotonic() - began < GONE_S, found
         time.sleep(0.5)
-    return time.monotonic() - began
 
 
-@pytest.fixture(params=["local", "netns", "docker", "docker-attached", "external"])
+def kill_while_it_starts(case: Case, folder: Path) -> None:
+    """Kill a run as soon as it has a folder for logs, which its environment makes first."""
+    results = folder / "starting"
+    kill_when(case, results, lambda: list(results.glob("*/2*/logs")))
+
+
+def kill_in_a_fault(case: Case, folder: Path) -> None:
+    """Kill a run when its first fault has been injected: the history has invocation and result."""
+    results = folder / "faulty"
+    kill_when(case, results, lambda: recorded(results).count(b'"start-') >= 2)
+
+
+def kill_at_random(case: Case, folder: Path) -> None:
+    for seed in seeds(20, 20):
+        due = time.monotonic() + random.Random(seed).uniform(0.1, LATEST_S)
+        kill_when(case, folder, lambda due=due: time.monotonic() > due, limit="5")
+
+
+@pytest.fixture(params=["local", "netns", "docker", soak("docker-attached"), "external"])
 def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Case]:
     name, own = request.param, [tmp_path]
     if name == "local":
@@ -65,7 +88,7 @@ def quick(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Case]:
         yield Case(options, lambda: snapshot(folders=own))
     elif name == "netns":
         request.getfixturevalue("namespaces")
-        options = ["--target", "memorydb", "--env", "netns", "--nemesis", "partition,kill"]
+        options = ["--target", "redis", "--env", "netns", "--nemesis", "partition,kill"]
         yield Case(options, lambda: snapshot(folders=own))
     elif name == "external":
         theirs: Servers = request.getfixturevalue("servers")
@@ -94,27 +117,26 @@ def _composed(engine: Engine) -> None:
     if client.containers.list(filters={"label": "com.docker.compose.project=killed"}):
         return
     binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no", "--dir", "/tmp"]
+    server = [str(binary), "--protected-mode", "no", "--dir", "/tmp",
+              "--repl-diskless-sync-delay", "0"]  # fmt: skip
     follows = [*server, "--replicaof", "a", "6379"]
     engine.compose(image.ensure(client, server_files(binary)), "killed",
                    {"a": server, "b": follows, "c": follows})  # fmt: skip
-    time.sleep(2)
+    engine.until_replicated("killed-a-1", replicas=2)
 
 
 def test_nothing_is_left(quick: Case, tmp_path: Path) -> None:
-    for after_s in (0.9, 4.5):  # while it starts, and while faults act
-        assert kill_at(quick, tmp_path, after_s) < GONE_S
+    kill_while_it_starts(quick, tmp_path)
+    kill_in_a_fault(quick, tmp_path)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 def test_nothing_is_left_20_times(quick: Case, tmp_path: Path) -> None:
-    moments = random.Random(20)
-    for _ in range(20):
-        assert kill_at(quick, tmp_path, moments.uniform(0.1, LASTS_S)) < GONE_S
+    kill_at_random(quick, tmp_path)
 
 
-@pytest.fixture(params=["ssh-service", pytest.param("ssh", marks=pytest.mark.soak)])
+@pytest.fixture(params=["ssh-service", soak("ssh")])
 def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> Case:
     options = ["--env", "ssh", *ssh.options, "--nemesis", "partition-primary,kill,pause"]
     if request.param == "ssh-service":
@@ -125,15 +147,13 @@ def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> Case:
 
 
 def test_nothing_is_left_on_hosts(hosts: Case, tmp_path: Path) -> None:
-    assert kill_at(hosts, tmp_path, 4.5) < GONE_S
+    kill_in_a_fault(hosts, tmp_path)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 def test_nothing_is_left_on_hosts_20_times(hosts: Case, tmp_path: Path) -> None:
-    moments = random.Random(20)
-    for _ in range(20):
-        assert kill_at(hosts, tmp_path, moments.uniform(0.1, LASTS_S)) < GONE_S
+    kill_at_random(hosts, tmp_path)
 
 
 def test_the_next_run_takes_back_what_a_killed_guard_left(tmp_path: Path) -> None:
@@ -142,11 +162,9 @@ def test_the_next_run_takes_back_what_a_killed_guard_left(tmp_path: Path) -> Non
     argv = [sys.executable, "-m", "harness", "run", *case.options, "--results", str(tmp_path)]
     own = tmp_path / "tmp"  # else a run of another test would take it back
     own.mkdir()
-    env = {**os.environ, "TMPDIR": str(own)}
+    env = {**os.environ, "TMPDIR": str(own), "DOCKER_HOST": f"unix://{own}/none.sock"}
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True, env=env)
-    deadline = time.monotonic() + 60
-    while not list(tmp_path.glob("*/*/history.jsonl")) and time.monotonic() < deadline:
-        time.sleep(0.1)  # until the clients run
+    wait_until(lambda: b'"ok"' in recorded(tmp_path))
     guards = subprocess.run(["pgrep", "-P", str(process.pid), "-f", "environments.guard"],
                             capture_output=True, text=True, check=False).stdout.split()  # fmt: skip
     for pid in (*map(int, guards), process.pid):
@@ -158,5 +176,4 @@ def test_the_next_run_takes_back_what_a_killed_guard_left(tmp_path: Path) -> Non
                           capture_output=True, text=True, check=True, env=env)  # fmt: skip
     assert "failed" not in done.stdout
     assert not list(tmp_path.glob("*/*/data/*"))
-    time.sleep(1)
-    assert differences(before, case.see()) == {}
+    until_restored(case, before)

@@ -16,12 +16,13 @@ import pytest
 
 from harness.environments.docker.preloaded import machine_of
 from tests.conftest import MACHINE
+from tests.environments import short_watchdog
 from tests.environments.test_effects import DURABLE, preloaded
-from tests.environments.test_killed import GONE_S, Case
+from tests.environments.test_killed import Case, until_restored
 from tests.environments.test_ssh import settled, state
 from tests.support.dockerd import Engine
 from tests.support.hosts import SshHosts
-from tests.support.leftovers import differences, snapshot
+from tests.support.leftovers import snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
 IN_NAMESPACES = ("slow", "throttle", "garble", "half-open")
@@ -30,30 +31,30 @@ HERE = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync", "full
         "move-replica")  # fmt: skip
 
 
-def kill_during(case: Case, faults: Sequence[str], folder: Path, later_s: float = 0.5) -> None:
-    """Kill a run some time after its last fault has begun to be injected; wait until all is as it
-    was."""
+def kill_during(
+    case: Case, faults: Sequence[str], folder: Path, later_s: float | None = None
+) -> None:
+    """Kill a run when its last fault has been injected, or `later_s` after the injection began.
+    Wait until all is as it was."""
+    events = 2 if later_s is None else 1  # the invocation, and the result
     before, seen = case.see(), set(folder.glob("*/2*/history.jsonl"))
     plan = [{"at_s": 0.3 + i / 10, "fault": f, "until_s": 100} for i, f in enumerate(faults)]
     (folder / "plan.json").write_text(json.dumps(plan))
-    argv = [*case.prefix, sys.executable, "-m", "harness", "run", *case.options, "--plan",
-            str(folder / "plan.json"), "--time-limit", "100", "--rate", "100", "--results",
-            str(folder)]  # fmt: skip
+    argv = [*case.prefix, sys.executable, "-m", short_watchdog.__name__, "run", *case.options,
+            "--plan", str(folder / "plan.json"), "--time-limit", "100", "--rate", "100",
+            "--results", str(folder)]  # fmt: skip
     with subprocess.Popen(argv, start_new_session=True, env={**os.environ, **case.env}) as process:
         try:
             while not any(
-                f"start-{faults[-1]}".encode() in history.read_bytes()
+                history.read_bytes().count(f'"start-{faults[-1]}"'.encode()) >= events
                 for history in set(folder.glob("*/2*/history.jsonl")) - seen
             ):
                 assert process.poll() is None
                 time.sleep(0.05)
-            time.sleep(later_s)
+            time.sleep(later_s or 0)
         finally:
             process.kill()
-    began = time.monotonic()
-    while found := differences(before, case.see()):
-        assert time.monotonic() - began < GONE_S, found
-        time.sleep(0.2)
+    until_restored(case, before)
 
 
 def case_of(fault: str, folder: Path) -> Case:

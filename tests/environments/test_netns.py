@@ -12,18 +12,25 @@ import pytest
 from harness.environments.netns import NetnsEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import UsageError
-from tests.environments.conftest import harness
+from tests.environments.conftest import Refused, harness
+from tests.environments.plans import in_turn, lossy_failover
 from tests.support.leftovers import differences, snapshot
 from tests.test_shop import TESTS
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
-SHORT = ("--env", "netns", "--time-limit", "6", "--interval", "0.8", "--seed", "2")
+NETNS = ("--env", "netns")
 
 
+@pytest.mark.soak
 def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: Path) -> None:
     before = snapshot()
-    ran = harness(tmp_path, "--target", "memorydb", "--nemesis", "partition-log,partition-az",
-                  *SHORT)  # fmt: skip
+    ran = harness(
+        tmp_path,
+        "--target",
+        "memorydb",
+        *NETNS,
+        *in_turn(tmp_path, "partition-az", "partition-log"),
+    )
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("partition-log") >= 1
     assert ran.effects("partition-az") >= 1
@@ -32,23 +39,24 @@ def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: P
 
 def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
     """They have a password, as others may reach them."""
-    ran = harness(tmp_path, "--env", "netns", "--target", "memorydb", "--nemesis", "kill",
-                  "--seed", "1", "--application", TESTS, env={"SHOP_DAY_S": "5"})  # fmt: skip
+    ran = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",
+                  "--application", TESTS, env={"SHOP_DAY_S": "5"})  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     assert ran.effects("kill") >= 1
     assert ran.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 50
 
 
+@pytest.mark.soak
 def test_redis_loses_what_wait_confirmed_when_a_cut_off_replica_is_promoted(tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--workload", "wait", "--nemesis", "partition,failover", *SHORT)
+    ran = harness(tmp_path, "--workload", "wait", *NETNS, *lossy_failover(tmp_path))
     assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["linearizable"]["valid"] is False
     assert ran.effects("failover") >= 1
 
 
 def test_loss_kill_and_pause_have_an_effect(tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--nemesis", "lossy,kill,pause", "--option", "appendonly=yes",
-                  "--option", "appendfsync=always", *SHORT)  # fmt: skip
+    ran = harness(tmp_path, *NETNS, "--option", "appendonly=yes", "--option", "appendfsync=always",
+                  *in_turn(tmp_path, "pause", "lossy", "kill"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     for fault in ("lossy", "kill", "pause"):
         assert ran.effects(fault) >= 1
@@ -68,14 +76,13 @@ def test_without_root_it_is_refused_in_a_line(
         NetnsEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
 
 
-def test_options_of_other_places_are_refused_in_a_line(tmp_path: Path) -> None:
+def test_options_of_other_places_are_refused_in_a_line(tmp_path: Path, refused: Refused) -> None:
     for options, said in (
         (("--env", "netns", "--image", "redis"), "--image is not an option of --env netns"),
         (("--env", "netns", "--port", "7000"), "--port: nodes have addresses of their own"),
-        (("--env", "netns", "--nodes", "10.0.0.1:1"), "--env netns starts its own nodes"),
+        (("--env", "netns", "--nodes", "./none.sock"), "--env netns starts its own nodes"),
     ):
-        ran = harness(tmp_path, *options)
-        assert ran.code == 254
-        assert said in ran.err
-        assert len(ran.complaints()) == 1
+        code, line = refused(*options)
+        assert code == 254
+        assert said in line
     assert not os.listdir(tmp_path)

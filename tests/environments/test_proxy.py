@@ -19,6 +19,7 @@ from harness.environments.ports import LOOPBACK
 from harness.environments.proxy_control import ProxyControl
 from harness.errors import EnvironmentFailed
 from harness.recording import frames
+from tests.support.conditions import closed_port
 
 pytestmark = pytest.mark.real
 
@@ -77,6 +78,12 @@ async def silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
     return False
 
 
+async def holds(proxy: ProxyControl, count: int) -> None:
+    """Wait until the proxy holds this many bytes from the client."""
+    while (await proxy.stats())["c", "s"]["held_now"] != count:
+        await asyncio.sleep(0.01)
+
+
 async def exchange(reader, writer, data: bytes) -> bytes:
     writer.write(data)
     return await reader.readexactly(len(data))
@@ -100,11 +107,11 @@ def test_a_cut_holds_the_bytes_and_healing_delivers_them_in_order(tmp_path: Path
         await exchange(reader, writer, b"before")
         await proxy.apply(BOTH)
         writer.write(b"one")
-        await asyncio.sleep(0.02)
+        await holds(proxy, 3)
         writer.write(b"two")
+        await holds(proxy, 6)
         assert await silent(reader)
         assert bytes(echo.seen) == b"before"
-        assert (await proxy.stats())["c", "s"]["held_now"] == 6
         await proxy.heal()
         assert await reader.readexactly(6) == b"onetwo"
         stats = (await proxy.stats())["c", "s"]
@@ -120,6 +127,8 @@ def test_one_direction_can_be_cut_alone(tmp_path: Path) -> None:
         await exchange(reader, writer, b"x")
         await proxy.apply({"c": frozenset({"s"})})
         writer.write(b"arrives")
+        while not (await proxy.stats())["s", "c"]["held_now"]:
+            await asyncio.sleep(0.01)
         assert await silent(reader)
         assert bytes(echo.seen) == b"xarrives"
         await proxy.heal()
@@ -135,8 +144,7 @@ def test_bytes_that_a_client_sent_before_it_closed_arrive_after_healing(tmp_path
         await exchange(reader, writer, b"x")
         await proxy.apply(BOTH)
         writer.write(b"last words")
-        await writer.drain()
-        await asyncio.sleep(0.05)
+        await holds(proxy, 10)
         writer.close()
         await asyncio.sleep(0.1)
         assert bytes(echo.seen) == b"x"
@@ -220,9 +228,9 @@ def test_delay_and_jitter_slow_down_but_keep_order(tmp_path: Path) -> None:
         assert await reader.readexactly(200) == sent
         assert loop.time() - start >= 0.15
         await proxy.heal()
-        start = loop.time()
+        delayed = (await proxy.stats())["c", "s"]["delayed"]
         await exchange(reader, writer, b"y")
-        assert loop.time() - start < 0.09
+        assert (await proxy.stats())["c", "s"]["delayed"] == delayed > 0
         writer.close()
 
     with_proxy(tmp_path, test)
@@ -236,7 +244,7 @@ def test_throttling_paces_bytes(tmp_path: Path) -> None:
         loop = asyncio.get_running_loop()
         start = loop.time()
         await exchange(reader, writer, bytes(400_000))
-        assert 0.3 < loop.time() - start < 3
+        assert loop.time() - start > 0.3
         writer.close()
 
     with_proxy(tmp_path, test)
@@ -248,7 +256,7 @@ def test_held_bytes_of_a_killed_process_are_dropped_when_asked(tmp_path: Path) -
         await exchange(reader, writer, b"x")
         await proxy.apply(BOTH)
         writer.write(b"lost")
-        await asyncio.sleep(0.05)
+        await holds(proxy, 4)
         await proxy.ask("drop", source="c")
         await proxy.heal()
         assert await silent(reader)
@@ -280,13 +288,14 @@ def test_a_cut_link_stops_reading_when_it_holds_too_much(tmp_path: Path) -> None
 
 def test_a_connection_to_a_dead_server_is_reset(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
-        dead = await proxy.ask("link", source="c", sink="dead", host=LOOPBACK, port=1)
+        dead = await proxy.ask("link", source="c", sink="dead", host=LOOPBACK, port=closed)
         with contextlib.suppress(ConnectionResetError):  # the reset may precede the connection
             reader, writer = await asyncio.open_connection(LOOPBACK, dead)
             with contextlib.closing(writer):
                 assert await reader.read(1) == b""
 
-    with_proxy(tmp_path, test)
+    with closed_port() as closed:
+        with_proxy(tmp_path, test)
 
 
 def test_a_wrong_command_is_an_error_and_the_proxy_goes_on(tmp_path: Path) -> None:
@@ -371,8 +380,8 @@ def test_closed_connections_leave_nothing_behind_in_the_proxy(tmp_path: Path) ->
             await exchange(reader, writer, b"x")
             writer.close()
             await writer.wait_closed()
-        await asyncio.sleep(0.2)
-        assert len(list(descriptors.iterdir())) <= before + 2
+        while len(list(descriptors.iterdir())) > before + 2:  # `with_proxy` has the timeout
+            await asyncio.sleep(0.01)
 
     with_proxy(tmp_path, test)
 

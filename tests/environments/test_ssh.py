@@ -7,24 +7,25 @@ import shutil
 import signal
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from harness.environments.ssh import scripts
 from tests.conftest import require
-from tests.environments.conftest import harness
+from tests.environments import short_watchdog
+from tests.environments.conftest import Refused, harness
+from tests.environments.plans import in_turn, lossy_failover
+from tests.support.conditions import closed_port, recorded, wait_until
 from tests.support.daemon import Daemon
 from tests.support.hosts import DEVICE, SshHosts
 from tests.support.leftovers import differences, snapshot
 from tests.test_shop import TESTS
 
-pytestmark = pytest.mark.real
-SHORT = ("--env", "ssh", "--time-limit", "6", "--interval", "0.8", "--seed", "2")
+SSH = ("--env", "ssh")
 
 
 @pytest.fixture
@@ -62,8 +63,8 @@ def wait_for_the_same(ssh: SshHosts, before: dict[str, object], seconds: float) 
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> None:
     """Processes on one host are told apart: a node is cut off from the log, and an AZ from all."""
-    ran = harness(tmp_path, "--target", "memorydb", "--nemesis", "partition-az,partition-log,kill",
-                  *SHORT, *ssh.options)  # fmt: skip
+    ran = harness(tmp_path, "--target", "memorydb", *SSH, *ssh.options,
+                  *in_turn(tmp_path, "partition-az", "partition-log", "kill"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     for fault in ("partition-az", "partition-log", "kill"):
         assert ran.effects(fault) >= 1
@@ -73,24 +74,19 @@ def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> 
 @pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_redis_loses_what_wait_confirmed(ssh: SshHosts, tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--workload", "wait", "--nemesis", "partition,failover", *SHORT,
-                  *ssh.options)  # fmt: skip
+    ran = harness(tmp_path, "--workload", "wait", *SSH, *ssh.options, *lossy_failover(tmp_path))
     assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["linearizable"]["valid"] is False
 
 
 @pytest.mark.usefixtures("clean")
-@pytest.mark.usefixtures("clean")
-def test_servers_on_hosts_accept_debug(ssh: SshHosts, tmp_path: Path) -> None:
-    options = ("--target", "redis", "--nemesis", "debug-sleep", "--rate", "100")
-    ran = harness(tmp_path, *SHORT, *ssh.options, *options)
-    assert ran.results["tested"]["faults"]["debug-sleep"]["effective"], ran.out
-
-
-def test_a_server_may_be_uploaded_with_its_libraries(ssh: SshHosts, tmp_path: Path) -> None:
-    ran = harness(tmp_path, "--target", "valkey", "--upload", "--port", "7000",
-                  "--nemesis", "pause", *SHORT, *ssh.options)  # fmt: skip
+def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
+    ssh: SshHosts, tmp_path: Path
+) -> None:
+    ran = harness(tmp_path, "--target", "valkey", "--upload", "--port", "7000", *SSH, *ssh.options,
+                  *in_turn(tmp_path, "debug-sleep", "pause"))  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
+    assert ran.effects("debug-sleep") >= 1
     assert ran.effects("pause") >= 1
     assert f"{ssh.addresses[0]}:7000" in (ran.folder / "test.json").read_text()
 
@@ -140,14 +136,15 @@ def test_servers_under_a_supervisor_are_stopped_and_given_back(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
     before = settled(ssh)
-    options = (*SHORT, *ssh.options, "--service", "redis")
-    ran = harness(tmp_path, "--nemesis", "partition-one-way,kill,pause", *options)
+    options = (*SSH, *ssh.options, "--service", "redis")
+    ran = harness(tmp_path, *options, *in_turn(tmp_path, "partition-one-way", "pause", "kill"))
     assert ran.code == 0, ran.out + ran.err
     for fault in ("partition-one-way", "kill", "pause"):
         assert ran.effects(fault) >= 1
     wait_for_the_same(ssh, before, 30)
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("services")
 def test_a_failover_of_services_loses_orders_of_an_application(
     ssh: SshHosts, tmp_path: Path
@@ -166,23 +163,19 @@ def test_a_failover_of_services_loses_orders_of_an_application(
 def test_a_server_that_ends_by_itself_is_noticed(ssh: SshHosts, tmp_path: Path) -> None:
     """Its supervisor has started it again at once."""
     pid = ssh.folder / ssh.names[1] / "service" / "redis" / "supervise" / "pid"
-
-    def kill() -> None:
-        while not any(h.stat().st_size > 10_000 for h in tmp_path.rglob("history.jsonl")):
-            time.sleep(0.1)
+    options = (*SSH, *ssh.options, "--service", "redis", "--time-limit", "4", "--rate", "200")
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(harness, tmp_path, *options)
+        wait_until(lambda: b'"ok"' in recorded(tmp_path))
         os.kill(int(pid.read_text()), signal.SIGKILL)
-
-    killer = threading.Thread(target=kill, daemon=True)
-    killer.start()
-    ran = harness(tmp_path, *SHORT, *ssh.options, "--service", "redis")
-    killer.join(1)
+    ran = running.result()
     assert ran.code == 2, ran.out + ran.err
     assert "n2 ended by itself" in ran.out
 
 
 @pytest.mark.usefixtures("services")
 def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) -> None:
-    options = (*SHORT, *ssh.options, "--service")
+    options = (*SSH, *ssh.options, "--service")
     stopped = str(ssh.folder / ssh.names[0] / "service" / "redis")
     subprocess.run(["sv", "-w", "5", "force-stop", stopped], check=True, capture_output=True)
     before = settled(ssh)
@@ -191,7 +184,7 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
         ("nothing-like-it", 253, "no supervisor runs a service nothing-like-it"),
     ):
         ran = harness(tmp_path, *options, name)
-        assert (ran.code, len(ran.err.splitlines())) == (code, 1), ran.err
+        assert (ran.code, len(ran.complaints())) == (code, 1), ran.err
         assert said in ran.err
         wait_for_the_same(ssh, before, 30)
 
@@ -221,10 +214,10 @@ def test_hosts_that_are_not_the_known_ones_are_refused(ssh: SshHosts, tmp_path: 
     key = (tmp_path / "key.pub").read_text().split()[1]
     another.write_text("".join(f"{address} ssh-ed25519 {key}\n" for address in ssh.addresses))
     for file, said in ((unknown, "its key is unknown"), (another, "its key is not the one in")):
-        ran = harness(tmp_path, *SHORT, *ssh.options[:-1], str(file))
-        assert (ran.code, len(ran.err.splitlines())) == (254, 1), ran.err
+        ran = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
+        assert (ran.code, len(ran.complaints())) == (254, 1), ran.err
         assert said in ran.err
-    ran = harness(tmp_path, *SHORT, *ssh.options[:2], "--identity", str(tmp_path / "key"),
+    ran = harness(tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"),
                   *ssh.options[4:])  # fmt: skip
     assert ran.code == 254
     assert "it refuses the login" in ran.err
@@ -236,17 +229,17 @@ def test_hosts_that_are_not_the_known_ones_are_refused(ssh: SshHosts, tmp_path: 
         ((), 254, "give --hosts"),
         (("--hosts", "a,a"), 254, "each host may be given once"),
         (("--hosts", "a:b:c"), 254, "is not [user@]host[:port]"),
-        (("--hosts", "127.0.0.1:1"), 253, "can't be reached"),
+        (("--hosts", "127.0.0.1:{closed}"), 253, "can't be reached"),
         (("--hosts", "a,b", "--nodes", "3"), 254, "with --hosts each host is a node"),
     ],
 )
 def test_wrong_options_are_refused_in_a_line(
-    options: tuple[str, ...], code: int, said: str, tmp_path: Path
+    options: tuple[str, ...], code: int, said: str, refused: Refused
 ) -> None:
-    ran = harness(tmp_path, *SHORT, *options)
-    assert ran.code == code, ran.err
-    assert said in ran.err
-    assert len(ran.complaints()) == 1
+    with closed_port() as port:
+        found, line = refused(*SSH, *(option.format(closed=port) for option in options))
+    assert found == code, line
+    assert said in line
 
 
 def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
@@ -255,21 +248,18 @@ def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(
     before = settled(ssh)
     plan = tmp_path / "plan.json"
     plan.write_text('[{"at_s": 1, "until_s": 50, "fault": "partition-primary"}]')
-    argv = [sys.executable, "-m", "harness", "run", *SHORT, *ssh.options, "--time-limit", "60",
-            "--plan", str(plan), "--results", str(tmp_path)]  # fmt: skip
+    argv = [sys.executable, "-m", short_watchdog.__name__, "run", *SSH, *ssh.options,
+            "--time-limit", "60", "--rate", "50", "--plan", str(plan),
+            "--results", str(tmp_path)]  # fmt: skip
     process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, start_new_session=True)
     try:
-        for _ in range(200):
-            rules = str(state(ssh))
-            if "drop" in rules:
-                break
-            time.sleep(0.1)
-        assert "drop" in rules, "no host was cut off"
+        wait_until(lambda: b'"start-partition-primary"' in recorded(tmp_path))
+        wait_until(lambda: "drop" in str(state(ssh)))
         subprocess.run(["ip", "link", "set", DEVICE, "down"], check=True)
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
         took = wait_for_the_same(ssh, before | {"devices": state(ssh)["devices"]}, 40)
-        assert took > scripts.GONE_S / 2  # it was the watchdog
+        assert took > short_watchdog.GONE_S / 2  # it was the watchdog
     finally:
         subprocess.run(["ip", "link", "set", DEVICE, "up"], check=True)
         process.kill()
@@ -288,7 +278,7 @@ def test_what_a_dead_watchdog_left_is_taken_back_by_the_next_run(
     foreign.mkdir()
     foreign.chmod(0o777)
     (foreign / "undo.sh").write_text("rm -rf /var/tmp/harness-run-1111111111\n")
-    ran = harness(tmp_path, *SHORT, *ssh.options, "--time-limit", "1")
+    ran = harness(tmp_path, *SSH, *ssh.options, "--time-limit", "1")
     assert ran.folder is not None, ran.err
     assert not folder.exists()
     assert foreign.exists()

@@ -6,7 +6,6 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +14,7 @@ import pytest
 from harness.environments.ports import Ports
 from harness.environments.ssh import hosts, scripts, supervisors
 from tests.conftest import processes_of, server
+from tests.support.conditions import wait_until
 from tests.support.daemon import redis_process
 
 pytestmark = pytest.mark.real
@@ -22,13 +22,6 @@ pytestmark = pytest.mark.real
 
 def sh(script: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["sh", "-s"], input=script, capture_output=True, text=True, check=False)
-
-
-def wait_until(holds: object, seconds: float = 60) -> None:
-    end = time.monotonic() + seconds
-    while not holds():  # type: ignore[operator]
-        assert time.monotonic() < end
-        time.sleep(0.05)
 
 
 @pytest.fixture

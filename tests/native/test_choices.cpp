@@ -1,5 +1,4 @@
 // The solver of choices agrees with trying them all, and a short cycle is one; run by test_core.py.
-#define DOCTEST_CONFIG_IMPLEMENT_WITH_MAIN
 #include "choices.hpp"
 #include "cycles.hpp"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from collections.abc import Sequence
@@ -12,39 +13,48 @@ import pytest
 from tests.conftest import require
 
 ROOT = Path(__file__).resolve().parents[2]
-pytestmark = pytest.mark.build
+pytestmark = [pytest.mark.build, pytest.mark.xdist_group("native")]
+
+
+def compile_with(*arguments: str | Path) -> None:
+    compiler = shutil.which("g++") or shutil.which("c++")
+    require(compiler, "no C++ compiler: apt install g++")
+    argv = [str(compiler), "-std=c++20", "-Wall", "-Wextra", "-Wshadow", "-Werror", *arguments]
+    built = subprocess.run(argv, capture_output=True, text=True, check=False)
+    require("doctest/doctest.h: No such" not in built.stderr, "no doctest: apt install doctest-dev")
+    assert built.returncode == 0, built.stderr[-3000:]
+
+
+@pytest.fixture(scope="module")
+def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The object file with doctest's `main`. It is slow to compile, so all programs share it."""
+    made = tmp_path_factory.mktemp("doctest") / "main.o"
+    compile_with("-c", ROOT / "tests/native/main.cpp", "-o", made)
+    return made
 
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    ("source", "sanitizers", "more"),
+    ("source", "sanitizers", "more", "cases"),
     [
-        ("test_core.cpp", "address,undefined", ()),
-        ("test_core.cpp", "thread", ()),
-        ("test_choices.cpp", "address,undefined", ()),
-        ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",)),  # as where epoll is missing
-        ("test_links.cpp", "thread", ()),
+        ("test_core.cpp", "address,undefined", (), "*"),
+        ("test_core.cpp", "thread", (), "*several threads*"),
+        ("test_choices.cpp", "address,undefined", (), "*"),
+        # As on systems without epoll.
+        ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
+        ("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )
-def test_the_core(tmp_path: Path, source: str, sanitizers: str, more: Sequence[str]) -> None:
-    """Memory errors, undefined behaviour and data races fail the test, as wrong verdicts do."""
-    compiler = shutil.which("g++") or shutil.which("c++")
-    require(compiler, "no C++ compiler: apt install g++")
-    assert compiler is not None
+def test_the_core(
+    tmp_path: Path, runner: Path, source: str, sanitizers: str, more: Sequence[str], cases: str
+) -> None:
+    """Memory errors, undefined behaviour and data races fail the test, as wrong verdicts do.
+    ThreadSanitizer runs only the cases that start threads."""
     program = tmp_path / "core"
-    flags = ["-std=c++20", "-g1", "-Wall", "-Wextra", "-Wshadow", "-Werror"]
-    includes = ["-I", str(ROOT / "harness/native")]
-    header = subprocess.run(
-        [compiler, "-std=c++20", "-x", "c++", "-E", "-"], input="#include <doctest/doctest.h>",
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    require(header.returncode == 0, "no doctest: apt install doctest-dev")
-    built = subprocess.run(
-        [compiler, *flags, f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", *includes,
-         *more, str(ROOT / "tests/native" / source), "-o", str(program), "-pthread"],
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert built.returncode == 0, built.stderr[-3000:]
-    done = subprocess.run([program], capture_output=True, text=True, check=False)
+    compile_with("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
+                 ROOT / "harness/native", *more, ROOT / "tests/native" / source, runner,
+                 "-o", program, "-pthread")  # fmt: skip
+    argv = [program, f"--test-case={cases}"]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert done.returncode == 0, (done.stdout + done.stderr)[-3000:]
-    assert "0 failed" in done.stdout
+    assert re.search(r"test cases: +[1-9]\d* \| +\d+ passed \| 0 failed", done.stdout), done.stdout

@@ -1,5 +1,4 @@
 // Unit tests of links, without Python; run by test_core.py, with sanitizers.
-#define DOCTEST_CONFIG_IMPLEMENT_WITH_MAIN
 #include <doctest/doctest.h>
 
 #include <array>

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from selenium.webdriver import Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select
@@ -15,8 +14,6 @@ from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.models.register import Register
 from harness.report.histories import Shown, shortened, write_histories
-
-pytestmark = pytest.mark.real
 
 
 def shown(name: str, reads: int, wrong: bool = False) -> Shown:

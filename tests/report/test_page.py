@@ -25,8 +25,6 @@ from harness.running.assembly import assemble
 from harness.spec import Spec
 from tests.support import viewer_types
 
-pytestmark = pytest.mark.real
-
 SECOND = 1_000_000_000
 
 

@@ -18,6 +18,7 @@ from starlette.testclient import TestClient
 from harness.serve.app import application
 from harness.serve.index import Index
 from harness.serve.search import Found, in_histories
+from tests.support.exploration import amount
 
 EVIL = "<script>alert(1)</script>"
 
@@ -170,9 +171,9 @@ def test_a_folder_may_have_any_name_and_any_date(results: Path, client: TestClie
     assert zipfile.ZipFile(io.BytesIO(answer.content)).testzip() is None
 
 
-def test_a_thousand_requests_at_once(client: TestClient) -> None:
+def test_many_requests_at_once(client: TestClient) -> None:
     with ThreadPoolExecutor(50) as pool:
-        codes = pool.map(lambda _: client.get("/").status_code, range(1000))
+        codes = pool.map(lambda _: client.get("/").status_code, range(amount(100, 1000)))
     assert set(codes) == {200}
 
 

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon, missing
 
 NAMESPACE = f"dockertest{os.getpid()}"  # two test runs at the same time have different engines
@@ -112,6 +113,18 @@ class Engine:
             container.start()
             names.append(name)
         return names
+
+    def until_replicated(self, primary: str, replicas: int) -> None:
+        """Wait until the Redis server in a container replies, with this many replicas online."""
+        networks = self.client().containers.get(primary).attrs["NetworkSettings"]["Networks"]
+        (network,) = networks.values()
+        argv = [*self.prefix, "redis-cli", "-h", network["IPAddress"], "INFO", "replication"]
+
+        def is_ready() -> bool:
+            info = subprocess.run(argv, capture_output=True, text=True, check=False).stdout
+            return "role:master" in info and info.count("state=online") == replicas
+
+        wait_until(is_ready, 0.1)
 
 
 def _alias(client, name: str):

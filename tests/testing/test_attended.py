@@ -15,6 +15,7 @@ from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, completed, fault_of, read
 from harness.running.context import RunContext
 from harness.testing.attended import Attended
+from tests.support.exploration import seeds
 from tests.testing.test_asked import system
 
 __all__ = ["system"]
@@ -62,7 +63,7 @@ async def settle(timeout_s: float) -> None:
     await asyncio.sleep(0)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_the_history_has_whole_faults_one_after_the_other(system: Any, seed: int) -> None:
     rng = random.Random(seed)
     nemesis, recorder = SlowNemesis(rng), Recorded()

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 import redis
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
@@ -24,6 +24,8 @@ from harness.testing.background import end
 from harness.testing.kept import Entry, Kept, boot, found
 from tests.conftest import processes_of
 from tests.repository.test_docs import blocks
+from tests.support.conditions import recorded, wait_until
+from tests.support.exploration import amount
 
 Harness = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -106,7 +108,8 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
     begun = json.loads(harness("fault", "pause", "n2", "--for", "1s", "--json").stdout)
     assert begun == {"number": 1, "fault": "pause", "did": {"node": "n2", "was_primary": False},
                      "for_s": 1.0}  # fmt: skip
-    time.sleep(1.5)
+    results = nothing_left / "shop" / "results"
+    wait_until(lambda: recorded(results).count(b'"stop-pause"') == 2)  # invocation and result
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
     first = subprocess.Popen([sys.executable, "-m", "harness", "down"], cwd=nothing_left / "shop",
@@ -130,11 +133,7 @@ def test_nothing_goes_on_when_a_part_is_killed(
     up(harness, "--nodes", "2")
     (process,) = [p for p in processes_of(nothing_left) if f" {part} " in f"{p} "]
     os.kill(int(process.split()[0]), signal.SIGKILL)
-    for _ in range(200):
-        if not processes_of(nothing_left):
-            break
-        time.sleep(0.05)
-    assert processes_of(nothing_left) == []
+    wait_until(lambda: not processes_of(nothing_left), 0.1)
     assert "has ended" in harness("fault", "kill").stderr
     down = harness("down")
     assert down.returncode in (253, 255)
@@ -145,7 +144,7 @@ def test_nothing_goes_on_when_a_part_is_killed(
 @pytest.mark.real
 def test_a_program_that_still_writes_at_the_end_is_no_loss(harness: Harness) -> None:
     told = up(harness, "--nodes", "1")
-    ended = []
+    ended, works = [], threading.Event()
 
     def work() -> None:
         client = redis.Redis.from_url(told["variables"]["REDIS_URL"], socket_timeout=5)
@@ -153,13 +152,14 @@ def test_a_program_that_still_writes_at_the_end_is_no_loss(harness: Harness) -> 
             while True:
                 client.rpush("jobs", 1)
                 client.lpop("jobs")
-                client.incr("done")
+                if client.incr("done") == 100:
+                    works.set()
         except redis.ConnectionError:
             ended.append(True)
 
     worker = threading.Thread(target=work)
     worker.start()
-    time.sleep(1)
+    assert works.wait(60)
     down = harness("down")
     worker.join(10)
     assert ended
@@ -174,6 +174,7 @@ def test_up_says_why_it_fails_and_leaves_nothing(harness: Harness, nothing_left:
     assert [*nothing_left.glob("state/**/*.json")] == []
 
 
+@settings(max_examples=amount(30, 500))
 @given(st.binary(min_size=1, max_size=60).map(lambda name: os.fsdecode(name.replace(b"\0", b"/"))))
 def test_every_name_has_a_file_of_its_own(
     tmp_path_factory: pytest.TempPathFactory, name: str

@@ -20,6 +20,7 @@ from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions
 from tests.conftest import require
 from tests.environments.preload.conftest import Bench, Nothing
+from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
 BEFORE = {"a": b"aaaa", "b": b"bbb"}
@@ -77,8 +78,7 @@ def test_a_change_without_a_sync_is_undone(bench: Bench, program: str) -> None:
 
 
 def test_random_calls_keep_what_was_synced_last(bench: Bench, program: str) -> None:
-    rng = random.Random(1)
-    for _ in range(12):
+    for rng in map(random.Random, seeds(6)):
         steps = [rng.choice(OPENS), rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(SYNCS)]
         synced, left, bypassed = cut_after(bench, program, " ".join(["listen", *steps]))
         assert (left, bypassed) == (synced, ""), steps

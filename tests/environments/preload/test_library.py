@@ -149,8 +149,8 @@ def test_redis_keeps_what_it_syncs(tmp_path: Path, appendfsync: str, code: int) 
     folder = tmp_path / "a folder: with more"
     folder.mkdir()
     ran = harness(folder, "--workload", "set", "--nemesis", "rewrite,power-all", "--option",
-                  "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "8",
-                  "--seed", "1")  # fmt: skip
+                  "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
+                  "--interval", "0.8", "--rate", "200", "--seed", "1")  # fmt: skip
     assert ran.code == code, ran.out + ran.err
     assert ("promised under power-all: with appendfsync always" in ran.out) == bool(code)
 

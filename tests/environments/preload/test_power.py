@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import sys
 import tempfile
@@ -12,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.environments.preload.conftest import Bench
+from tests.support.exploration import amount
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the library is for Linux")
 NAMES = st.sampled_from(["a", "b c", "d'\né"])
@@ -94,7 +96,7 @@ def is_left_of(content: bytes, file: File) -> bool:
     return all(had) and len(content) >= min(map(len, file.had))
 
 
-@settings(max_examples=60)
+@settings(max_examples=amount(25, 300))
 @given(st.lists(CALLS, min_size=3, max_size=14), st.none() | st.integers(0, 1000))
 def test_what_is_left_is_what_the_model_allows(calls, seed: int | None) -> None:
     model = Model()
@@ -115,12 +117,26 @@ def test_what_is_left_is_what_the_model_allows(calls, seed: int | None) -> None:
         assert bench.cut() == left, "what a machine finds when it starts is on its disk"
 
 
+class Keeps(random.Random):
+    """Decides how many changes survive a power loss: these counts in turn, then the last again."""
+
+    def __init__(self, *counts: int) -> None:
+        super().__init__()
+        self._counts = itertools.chain(counts, itertools.repeat(counts[-1]))
+
+    def randint(self, least: int, most: int) -> int:
+        return min(next(self._counts), most)
+
+    def choice(self, seq):
+        return seq[-1]
+
+
 def test_an_append_is_torn_at_a_sector(bench: Bench) -> None:
     sizes = set()
-    for seed in range(24):
+    for sectors in range(4):
         (bench.data / "log").write_bytes(b"x" * 700)
         bench.python("open('log', 'ab', 0).write(b'y' * 1000)")
-        sizes.add(len(bench.cut(random.Random(seed))["log"]))
+        sizes.add(len(bench.cut(Keeps(sectors))["log"]))
     assert sizes == {700, 1024, 1536, 1700}
 
 
@@ -129,11 +145,11 @@ def test_a_file_that_replaces_another_without_a_sync_may_be_empty_on_xfs(
     bench: Bench, ext4: bool, left: bytes
 ) -> None:
     found = set()
-    for seed in range(25):
+    for names, data in itertools.product((0, 1, 9), (0, 9)):
         (bench.data / "temp").unlink(missing_ok=True)
         (bench.data / "conf").write_bytes(b"old")
         bench.python("open('temp', 'wb', 0).write(b'new')\nos.rename('temp', 'conf')")
-        found.add(bench.cut(random.Random(seed), ext4=ext4)["conf"])
+        found.add(bench.cut(Keeps(names, data), ext4=ext4)["conf"])
     assert {b"old", left} <= found <= {b"old", b"new", left}
 
 

@@ -1,0 +1,75 @@
+"""Explicit fault plans for runs on real servers, so that no test depends on a seed."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import Any
+
+PRIMARY = {"victim": "primary"}
+AZS, REPLICAS = ["az1", "az2", "az3"], ["replica 1", "replica 2"]
+
+
+def split(kind: str, one: str, others: list[str]) -> dict[str, object]:
+    return {"kind": kind, "grudge": {one: others, **{other: [one] for other in others}}}
+
+
+# Most faults act on the primary, where clients and replicas are sure to notice them. The arguments
+# of a fault that is missing here are generated from the seed.
+ARGUMENTS = {
+    **dict.fromkeys(("kill", "pause", "power", "full-disk", "half-open", "disconnect", "reset",
+                     "client-pause"), PRIMARY),
+    "slow": {**PRIMARY, "delay_ms": 20},
+    "lossy": {**PRIMARY, "percent": 50},
+    "garble": {**PRIMARY, "percent": 50},
+    "clock-jump": {**PRIMARY, "ms": 1000},
+    "debug-sleep": {**PRIMARY, "ms": 300},
+    "slow-disk": {"fsync_ms": 10},
+    "partition-log": split("log", "primary", AZS),
+    "partition-az": split("az", "az1", AZS[1:]),
+    "partition-one-way": {"kind": "one-way", "grudge": {each: ["primary"] for each in REPLICAS}},
+}  # fmt: skip
+FIRST_S, LENGTH_S, GAP_S = 0.8, 0.9, 0.1
+# For each fault: the next begins late if this one is slow to heal, but never after the time limit.
+SLACK_S = 0.8
+
+
+def time_scale() -> float:
+    """Return the factor that stretches plans on an overloaded machine, where injecting a fault can
+    take longer than the fault is meant to last. It is 1 up to two runnable processes a CPU."""
+    return max(1.0, os.getloadavg()[0] / (2 * (os.cpu_count() or 1)))
+
+
+def planned(folder: Path, plan: list[dict[str, Any]], limit_s: float) -> tuple[str, ...]:
+    """Write a plan to a folder; return the options of a short run that follows it."""
+    scale, file = time_scale(), folder / "plan.json"
+    scaled = [{**f, "at_s": scale * f["at_s"], "until_s": scale * f["until_s"]} for f in plan]
+    file.write_text(json.dumps(scaled))
+    return ("--plan", str(file), "--time-limit", f"{scale * limit_s:.1f}",
+            "--rate", f"{200 / scale:.0f}", "--seed", "1")  # fmt: skip
+
+
+def in_turn(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str, ...]:
+    """Return the options of a run that injects and heals each fault once, one after another."""
+    plan: list[dict[str, Any]] = []
+    for i, fault in enumerate(faults):
+        at_s = FIRST_S + i * (length_s + GAP_S)
+        arguments = {"arguments": ARGUMENTS[fault]} if fault in ARGUMENTS else {}
+        plan.append({"at_s": at_s, "until_s": at_s + length_s, "fault": fault, **arguments})
+    limit_s = FIRST_S + len(faults) * (length_s + GAP_S + SLACK_S)
+    # Of all workloads, `set` needs the fewest operations for a verdict.
+    return "--workload", "set", *planned(folder, plan, limit_s)
+
+
+def lossy_failover(
+    folder: Path, replicas: list[str] = REPLICAS, at_s: float = 1
+) -> tuple[str, ...]:
+    """Return the options of a run that promotes a replica while the primary is partitioned from it
+    and still acknowledges writes."""
+    times = {"at_s": at_s, "until_s": at_s + 2.5}
+    plan: list[dict[str, Any]] = [
+        {**times, "fault": "partition-primary", "arguments": split("primary", "primary", replicas)},
+        {**times, "at_s": at_s + 1.5, "fault": "failover", "arguments": {"to": "replica 1"}},
+    ]
+    return planned(folder, plan, at_s + 3.5)

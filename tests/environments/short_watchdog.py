@@ -1,0 +1,13 @@
+"""The command line, with watchdogs on SSH hosts that give up on a silent harness sooner.
+
+python -m tests.environments.short_watchdog run OPTIONS
+"""
+
+from harness.__main__ import main
+from harness.environments.ssh import scripts
+
+GONE_S = 6
+
+if __name__ == "__main__":
+    scripts.GONE_S = GONE_S
+    main()

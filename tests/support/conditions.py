@@ -1,0 +1,38 @@
+"""Waiting for conditions in real time, and an address at which nothing listens."""
+
+from __future__ import annotations
+
+import re
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+TIMEOUT_S = 60.0  # only a failing test waits this long
+# The lines that a run prints to stderr every 10 s, and so in any phase on a busy machine.
+PROGRESS = re.compile(
+    r"(starting|connecting|healing:|reading|comparing|checking|judging|writing) "
+    r"|the application runs|.* ops/s "
+)
+
+
+def wait_until(holds: Callable[[], object], interval_s: float = 0.02) -> None:
+    """Poll until a condition is true; fail the test after `TIMEOUT_S`."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not holds():
+        assert time.monotonic() < deadline, f"the condition was still false after {TIMEOUT_S} s"
+        time.sleep(interval_s)
+
+
+def recorded(results: Path) -> bytes:
+    """Return what the runs in a results folder have written to their histories so far."""
+    return b"".join(path.read_bytes() for path in results.glob("[!.]*/2*/history.jsonl"))
+
+
+@contextmanager
+def closed_port() -> Iterator[int]:
+    """Yield a loopback port that refuses connections, and that no other process can bind."""
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield bound.getsockname()[1]
