@@ -20,7 +20,7 @@ from harness.checkers.orders import orders
 from harness.cli.check_output import Row, failed, print_csv, print_json, print_one, print_table
 from harness.cli.completion import registered
 from harness.cli.mapping import field_options, mapping_options
-from harness.cli.parameters import Command, Time
+from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
 from harness.cli.text import LiveLine
 from harness.errors import HistoryError, UsageError
 from harness.formats import FORMATS
@@ -39,7 +39,15 @@ if TYPE_CHECKING:
     from harness.report.histories import Shown
 
 
-@click.command(name="check", cls=Command)
+@click.command(
+    name="check",
+    cls=Command,
+    refused=dict.fromkeys(
+        SYSTEM_OPTIONS,
+        "`harness check` reads stored histories and contacts no system: record one with "
+        "`harness run`, and pass its folder, such as results/latest",
+    ),
+)
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option(
     "--model",

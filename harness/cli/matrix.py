@@ -34,7 +34,17 @@ OWN = frozenset(
 )  # fmt: skip
 
 
-@click.command(name="matrix", cls=Command, context_settings={"ignore_unknown_options": False})
+@click.command(
+    name="matrix",
+    cls=Command,
+    context_settings={"ignore_unknown_options": False},
+    refused={
+        flag: f"it is an option of each run, so pass it after --: harness matrix -- {flag} …"
+        for option in run_options.params
+        if option.name not in OWN
+        for flag in option.opts
+    },
+)
 @click.option(
     "--target",
     "targets",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
@@ -67,13 +67,30 @@ class Size(_Typed):
         return size(str(value), what)
 
 
+# The options of `harness run` that name the system under test.
+SYSTEM_OPTIONS = ("--target", "--binary", "--command", "--nodes", "--application", "--driver")
+
+
 class Command(click.Command):
-    """A command that says which values of a repeated option do not count: click takes the last."""
+    """A command that says which values of a repeated option do not count: click takes the last.
+
+    Attributes:
+        refused: Options of other commands that users may try here, each with what to do instead.
+    """
+
+    def __init__(self, *args: Any, refused: Mapping[str, str] | None = None, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.refused = refused or {}
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:  # shell completion must print no warnings
             return super().parse_args(ctx, args)
-        values, _, given = self.make_parser(ctx).parse_args(args=list(args))
+        try:
+            values, _, given = self.make_parser(ctx).parse_args(args=list(args))
+        except click.NoSuchOption as e:
+            if e.option_name in self.refused:
+                raise UsageError(f"{e.option_name}: {self.refused[e.option_name]}") from e
+            raise
         for option in dict.fromkeys(given):
             if (option.metavar or "").startswith("NAME"):
                 _tell_repeated_names(option, values[option.name])

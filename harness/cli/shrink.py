@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from harness.cli.parameters import Command
+from harness.cli.parameters import SYSTEM_OPTIONS, Command
 from harness.cli.text import RESULTS, LiveLine, print_verdict
 from harness.history.sentences import counted
 from harness.hunt.shrink import Small, shrink
@@ -15,7 +15,15 @@ from harness.results import find_run, plan_run
 from harness.violations import type_of
 
 
-@click.command(name="shrink", cls=Command)
+@click.command(
+    name="shrink",
+    cls=Command,
+    refused=dict.fromkeys(
+        SYSTEM_OPTIONS,
+        "`harness shrink` takes the system from a stored run, which must be simulated: pass the "
+        "folder of a `harness run --env simulated`, such as results/latest",
+    ),
+)
 @click.argument("run", type=click.Path(path_type=Path))
 @RESULTS
 def command(run: Path, results_dir: Path) -> int:

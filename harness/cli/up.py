@@ -38,7 +38,15 @@ from harness.testing.options import spec_of
 SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
 
 
-@click.command(name="up", cls=Command)
+@click.command(
+    name="up",
+    cls=Command,
+    refused={
+        "--application": "`harness up` only starts the database: start your program after "
+        '`eval "$(harness up --export)"`, or use `harness run --application`',
+        "--driver": "`harness up` runs no workload: use `harness run --driver`",
+    },
+)
 @click.option(
     "--target",
     default=None,

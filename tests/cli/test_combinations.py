@@ -1,0 +1,223 @@
+"""Each command works with each way to name a system, or refuses it with a true reason."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import redis
+
+from harness.cli import run_command
+from harness.environments.ports import LOOPBACK
+from harness.verdicts import USAGE
+from tests.conftest import server
+from tests.support.external_servers import ask
+from tests.support.live import redis_server
+
+WORKS = "works"
+AFTER_DASHES = "works after --, and is refused before it"
+STORED = "works on a run that was made with the option, and refuses the option itself"
+NO_PROGRAM = "refused: the user starts the program"
+NO_WORKLOAD = "refused: there is no workload"
+NOT_SIMULATED = "refused, and so is a run that was made with the option"
+
+COMMANDS = (          "run", "hunt", "matrix",     "up",        "shrink",      "check")  # fmt: skip
+TABLE = {
+    "--target":      (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
+    "--binary":      (WORKS, WORKS,  AFTER_DASHES, WORKS,       NOT_SIMULATED, STORED),
+    "--command":     (WORKS, WORKS,  AFTER_DASHES, WORKS,       NOT_SIMULATED, STORED),
+    "--nodes":       (WORKS, WORKS,  AFTER_DASHES, WORKS,       NOT_SIMULATED, STORED),
+    "--application": (WORKS, WORKS,  AFTER_DASHES, NO_PROGRAM,  NOT_SIMULATED, STORED),
+    "--driver":      (WORKS, WORKS,  AFTER_DASHES, NO_WORKLOAD, NOT_SIMULATED, STORED),
+}  # fmt: skip
+REASONS = {
+    ("matrix", AFTER_DASHES): "pass it after --: harness matrix -- {option} …",
+    ("up", NO_PROGRAM): "only starts the database: start your program after",
+    ("up", NO_WORKLOAD): "runs no workload: use `harness run --driver`",
+    ("shrink", STORED): "takes the system from a stored run",
+    ("shrink", NOT_SIMULATED): "a stored run, which must be simulated",
+    ("check", STORED): "reads stored histories and contacts no system",
+}
+EXPECTED = {
+    (command, option): cell
+    for option, row in TABLE.items()
+    for command, cell in zip(COMMANDS, row, strict=True)
+}
+ONE_SECOND = ("--time-limit", "1", "--rate", "200")
+
+Harness = Callable[..., tuple[int, str]]
+
+
+def options_of(command: str, *cells: str) -> list[str]:
+    return [option for option in TABLE if EXPECTED[command, option] in cells]
+
+
+@pytest.fixture
+def harness(
+    nothing_left: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> Harness:
+    """Runs a command line in a scratch folder, and returns its exit code and its output."""
+    monkeypatch.chdir(nothing_left)
+    monkeypatch.setenv("XDG_STATE_HOME", str(nothing_left / "state"))
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+
+    def call(*arguments: str) -> tuple[int, str]:
+        code = run_command(list(arguments))
+        return code, "".join(capsys.readouterr())
+
+    return call
+
+
+@dataclass
+class System:
+    """The arguments that name a system, and a check that this very system was used."""
+
+    arguments: tuple[str, str]
+    was_used: Callable[[], bool]
+
+    @property
+    def workload(self) -> tuple[str, ...]:
+        """`set` has no rare operation that one second of load could miss."""
+        return () if self.arguments[0] == "--application" else ("--workload", "set")
+
+    @property
+    def limits(self) -> tuple[str, ...]:
+        """An application ends by itself."""
+        return ONE_SECOND if self.workload else ()
+
+
+@pytest.fixture
+def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[System]:
+    folder = nothing_left
+    used = folder / "used"
+
+    def script(name: str, command: str) -> str:
+        """Return a program that records its start, unless it is only asked for its version."""
+        path = folder / name
+        record = f'[ "$1" = --version ] || touch {shlex.quote(str(used))}'
+        path.write_text(f'#!/bin/sh\n{record}\nexec {command} "$@"\n')
+        path.chmod(0o755)
+        return str(path)
+
+    def stored(text: str) -> bool:
+        return any(text in path.read_text() for path in folder.glob("results/**/*.json"))
+
+    with contextlib.ExitStack() as stack:
+        binary = shlex.quote(str(server("redis-7.0")))
+        if option == "--target":
+            valkey = script("valkey-server", shlex.quote(str(server("valkey-9.1"))))
+            monkeypatch.setenv("HARNESS_VALKEY_SERVER", valkey)
+            yield System((option, "valkey"), used.exists)
+        elif option == "--binary":
+            yield System((option, script("redis-server", binary)), used.exists)
+        elif option == "--command":
+            command = script("mydb", binary) + " --bind {host} --port {port}"
+            yield System((option, command), used.exists)
+        elif option == "--nodes":
+            port = stack.enter_context(redis_server(folder / "server"))
+            before = ask(port, "INFO")["total_commands_processed"]
+            yield System(
+                (option, f"{LOOPBACK}:{port}"),
+                lambda: ask(port, "INFO")["total_commands_processed"] > before + 20,
+            )
+        elif option == "--application":
+            (folder / "orders").write_text("INCR orders\nGET orders\n" * 20)
+            client = 'redis-cli -h "$REDIS_HOST" -p "$REDIS_PORT" <orders'
+            yield System((option, script("shop", client)), used.exists)
+        else:
+            yield System((option, "redis-py"), lambda: stored('"redis-py"'))
+
+
+@pytest.mark.parametrize(
+    ("command", "option"), [pair for pair, cell in EXPECTED.items() if cell != WORKS]
+)
+def test_a_refusal_says_what_to_do_instead(command: str, option: str, harness: Harness) -> None:
+    code, output = harness(command, option, "anything")
+    assert code == USAGE
+    assert output.startswith(f"harness: {option}: ")
+    assert REASONS[command, EXPECTED[command, option]].format(option=option) in output
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", options_of("run", WORKS))
+def test_run_and_then_check_and_shrink(option: str, system: System, harness: Harness) -> None:
+    code, output = harness(
+        "run", *system.arguments, *system.workload, *system.limits, "--seed", "1"
+    )
+    assert code == 0, output
+    assert system.was_used()
+
+    assert EXPECTED["check", option] == STORED
+    code, output = harness("check", "results/latest")
+    assert (code, output.split()[0]) == (0, "valid"), output
+
+    if EXPECTED["shrink", option] == NOT_SIMULATED:
+        code, output = harness("shrink", "results/latest")
+        assert code == USAGE
+        assert "only runs of --env simulated can" in output
+
+
+def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
+    assert options_of("shrink", STORED) == ["--target"]
+    Path("plan.json").write_text(
+        '[{"at_s": 0.1, "fault": "partition-primary", "until_s": 0.9},'
+        ' {"at_s": 0.5, "fault": "failover", "until_s": 0.9}]'
+    )
+    code, output = harness(
+        "run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
+        "--plan", "plan.json", *ONE_SECOND, "--seed", "1",
+    )  # fmt: skip
+    assert code == 1, output
+    code, output = harness("shrink", "results/latest")
+    assert code == 0, output
+    assert "\ninvalid  redis-model set" in output
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", options_of("hunt", WORKS))
+def test_hunt(option: str, system: System, harness: Harness) -> None:
+    """Without faults, as a random fault may have no effect within a second."""
+    code, output = harness(
+        "hunt", *system.arguments, *system.workload, *system.limits, "--nemesis", "none",
+        "--seed", "1", "--runs", "1", "--at-once", "1",
+    )  # fmt: skip
+    assert code == 0, output
+    assert ": 1 valid" in output
+    assert system.was_used()
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", options_of("matrix", WORKS, AFTER_DASHES))
+def test_matrix(option: str, system: System, harness: Harness) -> None:
+    if EXPECTED["matrix", option] == WORKS:
+        arguments = (*system.arguments, *system.workload, "--", *system.limits)
+    else:
+        arguments = (*system.workload, "--", *system.arguments, *system.limits)
+    code, output = harness("matrix", *arguments)
+    assert (code, output.split()[0]) == (0, "valid"), output
+    assert system.was_used()
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", options_of("up", WORKS))
+def test_up(option: str, system: System, harness: Harness) -> None:
+    # In a process of its own, which exits and leaves the database running.
+    up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]
+    started = subprocess.run(up, capture_output=True, text=True, check=False)
+    assert started.returncode == 0, started.stderr
+    try:
+        variables = json.loads(started.stdout)["variables"]
+        with redis.Redis.from_url(variables["REDIS_URL"]) as client:
+            assert [client.incr("orders") for _ in range(20)] == [*range(1, 21)]
+            assert client.get("orders") == b"20"
+    finally:
+        code, output = harness("down")
+    assert code == 0, output
+    assert system.was_used()
