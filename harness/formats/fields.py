@@ -126,7 +126,9 @@ class FieldMap:
         """Return the line that lists the fields that are used and those that are ignored."""
         role_of = {name: role for role, its in self.roles.items() for name in its}
         used = [
-            name if name.lower() == role_of[name] else f"{name} ({shown_role(role_of[name])})"
+            name
+            if name.lower() in (role_of[name], shown_role(role_of[name]))
+            else f"{name} ({shown_role(role_of[name])})"
             for name in self.source.names
             if name in role_of
         ]

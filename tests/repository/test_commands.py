@@ -1,81 +1,404 @@
-"""The commands of the documents that start runs are run, for two seconds each."""
+"""Every shell block of the README and of docs/ runs, and prints what its page promises.
+
+Each page runs in order, in one shell and a scratch folder, with short time limits. Documented
+addresses are replaced by free local ports and by servers that the test starts. `pages.py`
+describes the marks by which a page excludes a block or states a result.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import json
+import os
 import re
 import shlex
+import shutil
+import signal
+import socket
 import subprocess
 import sys
+import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT, server
-from tests.repository.test_docs import commands
-from tests.support.external_servers import cluster, sentinels
+from harness.cli import hunt, run
+from harness.cli.commands import cli
+from harness.environments.ports import LOOPBACK, Ports
+from harness.running.resolving import resolve
+from tests.conftest import ROOT, processes_of, server
+from tests.repository.pages import (
+    BLOCK,
+    MARKS,
+    PAGES,
+    Block,
+    blocks,
+    harness_arguments,
+    missing_line,
+)
+from tests.support.daemon import Daemon
+from tests.support.external_servers import addresses, ask, cluster, sentinels
 from tests.support.live import redis_server
 
-STARTING = {"run", "matrix", "replay", "shrink", "demo"}
-# What a reader has: environments and versions, which have tests of their own.
-ELSEWHERE = ("--hosts", "--env docker", "--env netns", "ssh ", "upgrade-to=", "--compose-project",
-             "redis-cli", "my_server:")  # fmt: skip
-QUICK = {"simulation.md", "tour.md"}
-
-pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
-
-
-def by_page() -> Iterator[object]:
-    """Yield the command lines of each page."""
-    pages: dict[str, list[list[str]]] = {}
-    for page, words in commands():
-        if words[0] in STARTING and not any(each in shlex.join(words) for each in ELSEWHERE):
-            pages.setdefault(page, []).append(words)
-    for page, lines in pages.items():
-        marks = [] if page in QUICK else [pytest.mark.soak]
-        yield pytest.param(page, lines, id=page, marks=marks)
+EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
+WITH_VERDICT = ("run", "check", "down")
+TIME_LIMIT_S = "1"
+# Files that a page assumes its reader to have, in a folder with the name of the page, or in bin.
+READER_FILES = Path(__file__).with_name("reader_files")
+# Only commands that stay on this machine may run. Add a program after checking its defaults.
+PROGRAMS = {"harness", "python", "pytest", "redis-server", "redis-cli", "openssl", "cat", "echo",
+            "eval", "export", "until", "kill", "wait"}  # fmt: skip
+REMOTE = re.compile(
+    r"--hosts|--env (docker|netns)|--compose-project|--label|--image|--scheduler|--listen 0\.|://"
+    r"|\b(ssh|docker|pip|npm|npx|curl|wget) |redis-cli(?!( -\w)* -p \d)"
+    r"|redis-cli.* -[hus] |(?<!/)redis-server (?!--port )"
+)
+PORT = re.compile(r"(127\.0\.0\.1[: ]|-p |--port )(\d{4,5})\b")
 
 
-def addresses(words: list[str], folder: Path, stack: ExitStack) -> list[str]:
-    """Return a command line with servers that run in the place of a reader's."""
-    if "--nodes" not in words or ":" not in (given := words[words.index("--nodes") + 1]):
-        return words
-    folder.mkdir()
-    binary = server("redis-7.0")
-    if "sentinel" in words:
-        ports = stack.enter_context(sentinels(folder, binary))
-    elif "cluster" in words:
-        ports = stack.enter_context(cluster(folder, binary))[:1]
-    else:
-        first = stack.enter_context(redis_server(folder))
-        others = [
-            stack.enter_context(redis_server(folder, "--replicaof", "127.0.0.1", str(first)))
-            for _ in given.split(",")[1:]
-        ]
-        ports = [first, *others]
-    own = ",".join(f"127.0.0.1:{port}" for port in ports)
-    return [own if word == given else word for word in words]
+def shell_blocks(page: str) -> list[Block]:
+    return [block for block in blocks(page) if block.is_shell]
 
 
-@pytest.mark.parametrize(("page", "lines"), [*by_page()])
-def test_the_runs_of_a_page(page: str, lines: list[list[str]], nothing_left: Path) -> None:
-    """In one folder, in their order: later ones may name the results of others."""
-    path = ROOT / page if page == "README.md" else ROOT / "docs" / page
-    for text, table in re.findall(r"```toml\n(\[\[(\w+)\]\].*?)```", path.read_text(), re.DOTALL):
-        (nothing_left / f"{table}.toml").write_text(text)
-    for name, code in re.findall(r"generated: (\w+\.py) -->\n```python\n(.*?)```", path.read_text(),
-                                 re.DOTALL):  # fmt: skip
-        (nothing_left / name).write_text(code)
-    for number, words in enumerate(lines):
-        with ExitStack() as stack:
-            line = addresses(words, nothing_left / f"servers{number}", stack)
-            if line[0] in ("run", "matrix") and "--resume" not in line:
-                short = ["--time-limit", "2"]
-                line = [*line, *short] if line[0] == "run" else [*line, "--", *short]
-            done = subprocess.run(
-                [sys.executable, "-m", "harness", *line],
-                cwd=nothing_left, capture_output=True, text=True, check=False,
-            )  # fmt: skip
-        assert done.returncode in (0, 1, 2), f"{shlex.join(line)}\n{done.stdout}{done.stderr}"
-        assert "Traceback" not in done.stderr
+def has_verdict(command: str) -> bool:
+    return command.startswith(tuple(f"harness {name}" for name in WITH_VERDICT))
+
+
+def assert_local(command: str) -> None:
+    """Fail for a command that might reach a host or port that the test has not set up."""
+    line = command.splitlines()[0]
+    is_assignment = re.match(r"\w+=", line)
+    assert is_assignment or line.split()[0] in PROGRAMS, f"mark it as not run: {line}"
+    assert not REMOTE.search(line), f"mark it as not run: {line}"
+    others = re.sub(r"(?<=^harness run )(.*)--nodes \S+", r"\1", line)  # `Reader` replaces these
+    assert not re.search(r"--nodes(?! \d+( |$))", others), f"unknown servers: {line}"
+    assert not re.search(r"(?<!rsa):\d{4,5}\b", PORT.sub("", others)), f"unknown address: {line}"
+
+
+def with_option(command: str, option: str, value: str) -> str:
+    return re.sub(rf" {option} \S+", "", command) + f" {option} {value}"
+
+
+def shortened(command: str, time_limit: str) -> str:
+    """Return a command that ends within seconds, and injects the same faults each time."""
+    if time_limit == "full" or "--application" in command:  # an application ends by itself
+        return command
+    if command.startswith("harness selftest"):  # `none` stands in for the list of all bugs
+        return command.replace(" none", "") + " none --budget 0.1s --at-once 1"
+    if command.startswith("harness hunt"):
+        command = re.sub(r" --for \S+", "", command) + " --runs 1 --no-shrink"
+        command = with_option(command, "--at-once", "1")
+    elif not command.startswith("harness run"):
+        return command
+    command = with_option(command, "--time-limit", time_limit)
+    return command if " --seed " in command else f"{command} --seed 1"
+
+
+class Reader:
+    """Follows a page in one Bash process, as a reader would."""
+
+    def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
+        self.folder = folder / "page"
+        self.output = ""
+        self._root = folder
+        self._ports = stack.enter_context(contextlib.closing(Ports()))
+        self._own_ports: dict[str, int] = {}
+        self._count = 0
+        for path in (self.folder, folder / "tmp", folder / "bin"):
+            path.mkdir()
+        (folder / "bin" / "redis-server").symlink_to(server("redis-7.0"))
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("REDIS", "GITHUB_", "PYTEST_", "HARNESS_PASSWORD"))
+        }
+        programs = (folder / "bin", READER_FILES / "bin", Path(sys.executable).parent)
+        self._env = inherited | {
+            "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
+            "TMPDIR": str(folder / "tmp"),
+            "XDG_STATE_HOME": str(folder / "state"),
+            "XDG_CACHE_HOME": str(folder / "cache"),
+        }
+        self._bash = stack.enter_context(
+            subprocess.Popen(
+                ["bash", "--norc"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+                cwd=self.folder, env=self._env,
+            )
+        )  # fmt: skip
+        stack.callback(self._kill_after_failure)
+        self.finished = False
+
+    def _kill_after_failure(self) -> None:
+        """A page that ran to its end must have stopped its processes: `nothing_left` checks it."""
+        for process in [] if self.finished else processes_of(self._root):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(process.split()[0]), signal.SIGKILL)
+
+    def execute(self, command: str) -> int:
+        """Run a command, keep what it printed in `output`, and return its exit code."""
+        assert_local(command)
+        if command == "harness serve":
+            return self._serve()
+        self._count += 1
+        script, log = (self._root / f"{self._count}.{suffix}" for suffix in ("sh", "log"))
+        with contextlib.ExitStack() as servers:
+            script.write_text(self._localized(command, servers) + "\n")
+            print(f"$ {script.read_text()}", end="")
+            source = f"source {shlex.quote(str(script))} </dev/null &>{shlex.quote(str(log))}"
+            print(f"{source}; echo $?", file=self._bash.stdin, flush=True)
+            assert self._bash.stdout is not None
+            code = int(self._bash.stdout.readline())
+        self.output = log.read_text()
+        print(f"{self.output}exit code {code}")
+        return code
+
+    def _localized(self, command: str, servers: contextlib.ExitStack) -> str:
+        """Replace documented ports by free ones, and the reader's servers by ours."""
+        command = re.sub(
+            r"/opt/redis-(\d)[\d.]*/redis-server",
+            lambda found: str(server("redis-6.2" if found[1] == "6" else "valkey-9.1")),
+            command,
+        )
+        nodes = re.search(r"--nodes (?!\d+( |$))(\S+)", command)
+        given = nodes[2].split(",") if nodes else []
+        started_by_page = {f"{LOOPBACK}:{port}" for port in self._own_ports}
+        if nodes is None or started_by_page.issuperset(given):
+            return PORT.sub(self._own_port, command)
+        own = addresses(self._start_servers(command, len(given), servers))
+        before, after = command[: nodes.start(2)], command[nodes.end(2) :]
+        return PORT.sub(self._own_port, before) + own + PORT.sub(self._own_port, after)
+
+    def _own_port(self, found: re.Match[str]) -> str:
+        if found[2] not in self._own_ports:
+            self._own_ports[found[2]] = self._ports.take()
+        return f"{found[1]}{self._own_ports[found[2]]}"
+
+    def _start_servers(self, command: str, count: int, stack: contextlib.ExitStack) -> list[int]:
+        folder = self._root / f"servers{self._count}"
+        folder.mkdir()
+        for target, start in (("sentinel", sentinels), ("cluster", cluster)):
+            if f"--target {target}" in command:
+                return stack.enter_context(start(folder, server("redis-7.0")))[:count]
+        ports = [stack.enter_context(redis_server(folder / "0"))]
+        for number in range(1, count):
+            ports.append(stack.enter_context(redis_server(folder / str(number))))
+            ask(ports[-1], "REPLICAOF", LOOPBACK, ports[0])
+        return ports
+
+    def _serve(self) -> int:
+        port = self._ports.take()
+        argv = [sys.executable, "-m", "harness", "serve", "--port", str(port)]
+        daemon = Daemon(argv, cwd=self.folder, env=self._env)
+        try:
+            daemon.until_it_listens(port)
+            without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            with without_proxy.open(f"http://{LOOPBACK}:{port}/") as reply:
+                assert "redis" in reply.read().decode(), "the page lists no run"
+        finally:
+            daemon.stop()
+        return 0
+
+
+def printed_verdict(output: str) -> str | None:
+    for line in output.splitlines():
+        if line.startswith("{"):
+            return str(json.loads(line)["verdict"])
+        if (word := line.partition(" ")[0]) in EXIT_CODES:
+            return word
+    return None
+
+
+def follow(reader: Reader, block: Block, time_limit: str) -> bool:
+    """Run a shell block. Return whether its runs were long enough for the page's promises."""
+    verdicts = " ".join(block.values("verdicts")).split()
+    commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
+    binding = time_limit != TIME_LIMIT_S or bool(block.values("time limit"))
+    binding |= all(shortened(each, time_limit) == each for each in commands)
+    for command in block.values("before"):
+        assert reader.execute(command) == 0, f"{block.where}: {command}"
+    for command in commands:
+        code = reader.execute(shortened(command, time_limit))
+        failure = f"{block.where}: {command}\n{reader.output}"
+        assert "Traceback" not in reader.output, failure
+        promised = verdicts.pop(0) if verdicts and has_verdict(command) else None
+        if promised and binding:
+            assert code == EXIT_CODES[promised], failure
+            assert promised in (printed_verdict(reader.output), *reader.output.split()), failure
+        elif has_verdict(command):  # a short run may end before its faults have an effect
+            assert code in EXIT_CODES.values(), failure
+            assert printed_verdict(reader.output), failure
+        elif command.startswith(("harness hunt", "harness matrix")):
+            assert code in (0, 2), failure
+            assert re.search(r"^all (of it|runs) ", reader.output, re.MULTILINE), failure
+            assert "error" not in reader.output, failure
+        elif command.startswith("harness selftest"):  # a short hunt may miss a bug
+            assert code in (0, 1), failure
+            assert "| `none` | no |  |" in reader.output, failure
+        else:
+            assert code == 0, failure
+    output = reader.output
+    for command in block.values("after"):
+        assert reader.execute(command) == 0, f"{block.where}: {command}"
+    reader.output = output
+    return binding
+
+
+def assert_printed(block: Block, sample: str, output: str) -> None:
+    line = missing_line(sample, output, *block.values("output"))
+    assert line is None, f"{block.where}: not printed: {line}\n{output}"
+
+
+def save_files(page: str, folder: Path) -> None:
+    """Save the files that a page shows, or assumes. The README uses those of the tour."""
+    for block in blocks(page) + (blocks("docs/tour.md") if page == "README.md" else []):
+        for name in block.values("file") + block.values("generated"):
+            (folder / name).write_text(block.replaced(block.text))
+    if (own := READER_FILES / Path(page).stem).is_dir():
+        shutil.copytree(own, folder, dirs_exist_ok=True)
+    for package in ("shop", "extensions"):  # for commands that are run in the source tree
+        shutil.copytree(ROOT / "tests" / package, folder / "tests" / package)
+    (folder / "tests" / "__init__.py").touch()
+    (folder / "node_modules").symlink_to(ROOT / "node_modules")
+
+
+def promising(page: str) -> set[str]:
+    """Return the places of the shell blocks whose verdicts or output a page promises."""
+    found, last = set(), ""
+    for block in blocks(page):
+        last = block.where if block.is_shell else last
+        if block.values("verdicts") or block.values("output"):
+            found.add(last)
+    return found
+
+
+def cases() -> Iterator[object]:
+    """Yield each page, and for the night again if the gate shortens a run with a promise."""
+    for page in PAGES:
+        shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
+        if shell:
+            yield pytest.param(page, set(), id=page)
+        in_full = {
+            block.where
+            for block in shell
+            if block.where in promising(page)
+            and block.values("time limit") != ["full"]
+            and any(shortened(each, TIME_LIMIT_S) != each for each in block.commands())
+        }
+        if in_full:
+            yield pytest.param(page, in_full, id=f"{page} in full", marks=pytest.mark.soak)
+
+
+@pytest.mark.real
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("page", "in_full"), [*cases()])
+def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        reader = Reader(nothing_left, stack)
+        save_files(page, reader.folder)
+        binding = False
+        for block in blocks(page):
+            if block.is_shell:
+                (limit,) = block.values("time limit") or [TIME_LIMIT_S]
+                binding = follow(reader, block, "full" if block.where in in_full else limit)
+            if block.language == "console":
+                assert_printed(block, block.text.partition("\n")[2], reader.output)
+            elif block.values("output") and binding:
+                assert_printed(block, block.text, reader.output)
+        reader.finished = True
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
+    prose = BLOCK.sub("", (ROOT / page).read_text())
+    assert "```" not in prose.replace("````", ""), "a fence is indented or not closed"
+    assert not re.findall(r"^ {4,}(?:\$ )?(?:harness|python|make) .*", prose, re.MULTILINE)
+    assert not re.findall(rf"<!-- (?:{'|'.join(MARKS)}).*", prose), "a mark is not above a block"
+    for block in blocks(page):
+        assert {mark.name for mark in block.marks} <= {*MARKS, "generated"}, block.where
+        if not block.is_shell:
+            assert block.language not in ("bash", "shell", "zsh"), f"{block.where}: use sh"
+            assert not re.match(r"\$ |harness [a-z]", block.text), f"{block.where}: use sh"
+            assert block.values("output") or not block.follows_shell, f"{block.where}: output?"
+            continue
+        commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
+        for command in commands + block.values("before") + block.values("after"):
+            assert_local(command)
+        for mark in block.marks:
+            assert mark.value, f"{block.where}: {mark.name} needs a reason or a value"
+            assert mark.scope in block.text, block.where
+        for verdicts in block.values("verdicts"):
+            assert len(verdicts.split()) == sum(map(has_verdict, commands)), block.where
+
+
+def not_run() -> Iterator[object]:
+    for page in PAGES:
+        for block in shell_blocks(page):
+            for number, command in enumerate(block.commands(), 1):
+                if not block.is_run(command) and (arguments := harness_arguments(command)):
+                    yield pytest.param(arguments, id=f"{block.where}#{number}")
+
+
+@pytest.mark.parametrize("arguments", [*not_run()])
+def test_a_command_that_is_not_run_is_resolved(
+    arguments: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        pytest.fail("resolving a command must not start or contact anything")
+
+    for module, name in (
+        (socket, "getaddrinfo"),
+        (socket.socket, "connect"),
+        (subprocess, "Popen"),
+    ):
+        monkeypatch.setattr(module, name, refuse)
+    name, *options = arguments
+    group = cli.make_context("harness", [name])
+    command = cli.get_command(group, name)
+    assert command is not None
+    with command.make_context(name, options, parent=group) as context:
+        if name == "run":
+            given = {key: value for key, value in context.params.items() if key not in hunt.OWN}
+            given |= {key: context.params[key] for key in ("repeat_s", "expect")}
+            run.read_login(given)
+            run.read_faults(given)
+            run.read_application(given)
+            resolve(run.make_spec(1, **given))
+        elif name == "hunt":
+            given = {p.name: context.params[p.name] for p in run.command.params
+                     if p.name not in hunt.OWN}  # fmt: skip
+            resolve(hunt._asked(seed=1, **given).spec)
+        else:
+            assert name in ("doctor", "selftest"), "resolve this command, too"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "harness run --hosts db1,db2",
+        "harness run --env docker",
+        "harness hunt --nodes db1",
+        "harness up --nodes 10.0.0.1:7000",
+        "harness run --fault-command down 'begin=ssh db1 reboot'",
+        "redis-cli ping",
+        "redis-cli -p 7001 -h db1 ping",
+        "redis-server --appendonly yes",
+        "python -m targets.memorydb_py node --az az1=db1:7101",
+        "make run",
+    ],
+)
+def test_a_command_that_might_leave_the_test_is_not_run(command: str) -> None:
+    with pytest.raises(AssertionError):
+        assert_local(command)
+
+
+def test_sample_output_is_compared_line_by_line() -> None:
+    output = "invalid  run 7\n  lost 12 orders at n2\nreport\n"
+    assert missing_line("invalid  run 7\n  …\nreport\n", output) is None
+    assert missing_line("  lost 12 …\n", output) is None
+    assert missing_line("  lost 9 orders at n1\n", output, "numbers vary") is None
+    assert missing_line("  lost 9 orders\n", "  lost 0 orders\n", "numbers vary")
+    assert missing_line("  lost 9 keys\n", output, "wording varies") is None
+    assert missing_line("  lost 9 orders at n2\n", output) == "  lost 9 orders at n2"
+    assert missing_line("valid  run 7\n", output) == "valid  run 7"
+    assert missing_line("report\ninvalid …\n", output) == "invalid …"

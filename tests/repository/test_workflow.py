@@ -35,14 +35,17 @@ def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, w
     """Each command as it stands, in one shell."""
     clean = system(tmp_path / "system", wheel, "redis-server")
     shutil.copy(wheel, clean.home)
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/tour.md").read_text(), re.DOTALL)
+    tour = (ROOT / "docs/tour.md").read_text()
+    blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
     commands = "".join(blocks).replace("\\\n", " ").splitlines()
-    assert len(commands) == 10
+    assert len(commands) == 14
+    (orders,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
+    (clean.home / "orders.py").write_text(orders)
     script = "\n".join(f'{each}\necho "exit code $?"' for each in commands)
     told = clean.run(f"set +e\n{script}", alone=True)
     codes = [int(code) for code in re.findall("^exit code (.*)", told.stdout, re.MULTILINE)]
-    # Three runs find a violation; the last one is on the Redis of one's own.
-    assert codes == [0, 0, 1, 1, 0, 0, 0, 0, 0, 1], told.stdout + told.stderr
+    # Four runs find a violation; the last one is on the Redis of one's own.
+    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], told.stdout + told.stderr
     assert (
         "its settings let killed nodes lose data"
         in (clean.home / "results/latest/results.json").read_text()

@@ -1,0 +1,121 @@
+"""Reads the code blocks of the README and of docs/, and the marks that tell tests about them.
+
+A mark is an HTML comment on a line of its own, directly above a block. Readers do not see it.
+
+Above a shell block:
+    not run: REASON           The block needs something that tests do not have.
+    not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
+    verdicts: invalid valid   The verdicts that the page promises, one for each run or check.
+    time limit: 6             The promises hold in runs this short. `full`: run them as written.
+    before: COMMAND           Prepares something that the reader already has. It must succeed.
+    after: COMMAND            Checks the effect of the block. It must succeed.
+Above a shell block or a file:
+    replace: OLD => NEW       Fills in a placeholder, or makes an example smaller.
+Above any other block:
+    file: NAME                The reader saves the block under this name.
+    output                    The last command prints these lines, in this order. `…` is any text.
+    output: numbers vary      The same, but numbers and node names differ from run to run.
+    output: wording varies    The same, and only the text before a line's first number or colon.
+
+In a `console` block, the first line is a command after `$ `, and the other lines are its output.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from dataclasses import dataclass
+
+from tests.conftest import ROOT
+
+PAGES = [
+    str(path.relative_to(ROOT)) for path in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
+]
+MARKS = {"not run", "verdicts", "time limit", "before", "after", "replace", "file", "output"}
+BLOCK = re.compile(r"^((?:<!--.*-->\n)*)```(\S*)\n((?s:.*?))^```$", re.MULTILINE)
+MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
+
+
+@dataclass(frozen=True)
+class Mark:
+    name: str
+    scope: str  # the text in parentheses
+    value: str
+
+
+@dataclass(frozen=True)
+class Block:
+    """A fenced code block. `follows_shell`: only a shell block stands directly above it."""
+
+    where: str
+    language: str
+    text: str
+    marks: tuple[Mark, ...]
+    follows_shell: bool = False
+
+    @property
+    def is_shell(self) -> bool:
+        return self.language in ("sh", "console")
+
+    def values(self, name: str) -> list[str]:
+        return [mark.value for mark in self.marks if mark.name == name]
+
+    def replaced(self, text: str) -> str:
+        for replacement in self.values("replace"):
+            old, _, new = replacement.partition(" => ")
+            assert old in self.text, f"{self.where}: the block has no {old!r} to replace"
+            text = text.replace(old, new)
+        return text
+
+    def commands(self) -> list[str]:
+        """Return the commands, without comments. A here-document is part of its command."""
+        text = self.text.replace("\\\n", " ")
+        if self.language == "console":
+            return [text.splitlines()[0].removeprefix("$ ")]
+        found = re.finditer(r"^.*<<'(\w+)'\n(?s:.*?)^\1$|^.+$", text, re.MULTILINE)
+        return [each[0] if each[1] else re.sub(r"\s+# .*", "", each[0]) for each in found]
+
+    def is_run(self, command: str) -> bool:
+        return not any(mark.name == "not run" and mark.scope in command for mark in self.marks)
+
+
+def blocks(page: str) -> list[Block]:
+    text = (ROOT / page).read_text()
+    found: list[Block] = []
+    end = 0
+    for match in BLOCK.finditer(text):
+        where = f"{page}:{text.count(chr(10), 0, match.start(2)) + 1}"
+        marks = tuple(Mark(*each) for each in MARK.findall(match[1]))
+        assert len(marks) == match[1].count("\n"), f"{where}: a mark is malformed"
+        adjacent = bool(found) and found[-1].is_shell and not text[end : match.start()].strip()
+        found.append(Block(where, match[2], match[3], marks, adjacent))
+        end = match.end()
+    return found
+
+
+def harness_arguments(command: str) -> list[str]:
+    """Return the arguments of the `harness` call in a command, or none if there is no call."""
+    call = re.search(r"(?:^|[ /(])harness ([a-z]+\b(?:[^)']|'[^']*')*)", command)
+    return shlex.split(call[1].partition(" > ")[0]) if call else []
+
+
+def missing_line(sample: str, output: str, varies: str = "") -> str | None:
+    """Return the first line of a sample that the output lacks, or has at an earlier place."""
+    printed = iter(output.splitlines())
+    for line in sample.splitlines():
+        if line.strip() in ("", "…"):
+            continue
+        shown = re.sub(r"[\d:].*", "…", line) if varies == "wording varies" else line
+        pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
+        if varies:
+            pattern = re.sub(r"\d+(\\\.\d+)*", _any_number, pattern)
+        if not any(re.fullmatch(pattern, each.rstrip()) for each in printed):
+            return line
+    return None
+
+
+def _any_number(number: re.Match[str]) -> str:
+    """Return a pattern for a number. A page that shows a loss is not satisfied by a loss of 0."""
+    if number[1]:
+        return r"[\d.]+"
+    return "0" if number[0] == "0" else r"[1-9]\d*"
