@@ -55,7 +55,7 @@ class Block:
 
     @property
     def is_shell(self) -> bool:
-        return self.language in ("sh", "console")
+        return self.language in ("sh", "bash", "shell", "console")
 
     def values(self, name: str) -> list[str]:
         return [mark.value for mark in self.marks if mark.name == name]

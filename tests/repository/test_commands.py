@@ -317,7 +317,7 @@ def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
     for block in blocks(page):
         assert {mark.name for mark in block.marks} <= {*MARKS, "generated"}, block.where
         if not block.is_shell:
-            assert block.language not in ("bash", "shell", "zsh"), f"{block.where}: use sh"
+            assert block.language not in ("zsh", "fish"), f"{block.where}: use sh"
             assert not re.match(r"\$ |harness [a-z]", block.text), f"{block.where}: use sh"
             assert block.values("output") or not block.follows_shell, f"{block.where}: output?"
             continue
