@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import ast
 import re
-import sys
+import tomllib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
@@ -26,7 +26,6 @@ from harness.workloads.base import WorkloadOptions
 
 DOCS = Path(__file__).resolve().parent
 ROOT = DOCS.parent
-sys.path.append(str(ROOT))  # for the layers, which a test enforces
 EXAMPLES = ("hello.py", "highest.py", "reset.py", "my_server.py", "environment.py", "live_rate.py")
 MARK = re.compile(r"(<!-- generated: ([a-z_. ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
@@ -171,13 +170,24 @@ def options() -> str:
     return text.rstrip() + "\n"
 
 
+def layer(module: str) -> list[int]:
+    """Return a module's layer in each package that contains it, by import-linter's contracts."""
+    tools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
+    numbers = []
+    for contract in tools["importlinter"]["contracts"]:
+        for package in contract.get("containers", ()):
+            if module.startswith(f"{package}."):
+                child = module.removeprefix(f"{package}.").partition(".")[0]
+                layers = enumerate(contract["layers"], 1)
+                numbers.append(max(n for n, text in layers if child in re.split("[ .]", text)))
+    return numbers
+
+
 def modules_of(*packages: str) -> Callable[[], str]:
     """Return what makes the map of packages, the upper layers first: modules and packages in the
     first of `packages`, and the packages in the others. Old names are left out."""
 
     def made() -> str:
-        from tests.support.imports import layer
-
         rows = []
         for package in packages:
             folder = ROOT / package
@@ -195,8 +205,7 @@ def modules_of(*packages: str) -> Callable[[], str]:
                     rows.append(
                         (layer(name), f"`{inside / shown if inside.parts else shown}`", what)
                     )
-        first = min(number for number, _, _ in rows)
-        counted = ((str(number - first + 1), *row) for number, *row in sorted(rows))
+        counted = ((".".join(map(str, numbers)), *row) for numbers, *row in sorted(rows))
         return table(("layer", "package or module", "what it is"), counted)
 
     return made
