@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from harness.checkers import linearizability
 from harness.checkers.budget import Meter
@@ -42,22 +41,20 @@ from harness.targets import Disturbance, Target
 # --- checking
 
 
-class _Timed(linearizability.Budget, frozen=True):
-    """A budget that counts its seconds anew for each check."""
+class _MeterByKeyword(linearizability.Budget, frozen=True, kw_only=True):
+    """Leaves the third position of the constructor to `seconds`."""
+
+    meter: Meter | None = None
+
+
+class Budget(_MeterByKeyword, frozen=True):
+    """The limits of a check. `seconds` are counted from the beginning of each check."""
 
     seconds: float | None = None
 
-    def begun(self) -> _Timed:
-        return replace(self, meter=None if self.seconds is None else Meter(self.seconds))
-
-
-def Budget(
-    configurations: int = linearizability.Budget().configurations,
-    bytes: int = linearizability.Budget().bytes,
-    seconds: float | None = None,
-) -> linearizability.Budget:
-    """Return the limits of a check; `seconds` are counted from its beginning."""
-    return _Timed(configurations=configurations, bytes=bytes, seconds=seconds).begun()
+    def __post_init__(self) -> None:
+        if self.seconds is not None:
+            msgspec.structs.force_setattr(self, "meter", Meter(self.seconds))
 
 
 def check(
@@ -75,8 +72,8 @@ def check(
     if keep is not None:
         kept = [op for pair in history.pairs() if keep(pair) for op in (pair.invoke, pair.done)]
         history = History(sorted((op for op in kept if op is not None), key=lambda op: op.index))
-    if isinstance(budget, _Timed):
-        budget = budget.begun()
+    if isinstance(budget, Budget):
+        budget = Budget(budget.configurations, budget.bytes, budget.seconds)  # restarts the clock
     return linearizability.check(
         history, model, independent=independent, budget=budget, witnesses=witnesses,
         of_reads=of_reads, observe_differed=observe_differed,

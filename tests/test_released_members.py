@@ -10,6 +10,7 @@ import harness
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.target import MemoryDB
+from tests.checkers.claims.test_log_audit import audit
 
 STARTED: list[str] = []
 
@@ -45,3 +46,10 @@ def test_every_start_of_the_reference_asks_its_spec(tmp_path) -> None:
     harness.run(spec, harness.Run(tmp_path / "run"))
     assert {"n1", "az1", "snapshotter", "objects"} <= set(STARTED)
     assert len(STARTED) > len(set(STARTED)), "a killed process is started again"
+
+
+def test_the_log_audit_lists_examples_of_its_violations() -> None:
+    verdict = audit([("set", "ok", 1)], log=[])
+    assert verdict.evidence["examples"] == [
+        {"what": "acknowledged writes are not in the log", "index": 1, "effect": ["SET", "k", "1"]}
+    ]

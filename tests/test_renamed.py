@@ -114,7 +114,8 @@ def test_the_seconds_of_an_old_budget_are_those_of_each_check(
         lambda *_, budget, **others: over.append(budget.meter.over()),
     )
     budget = Budget(1000, 1 << 20, 5.0)
-    assert (budget.configurations, budget.bytes) == (1000, 1 << 20)
+    assert isinstance(budget, Budget | None), "it is a class, also for annotations"
+    assert (budget.configurations, budget.bytes, budget.seconds) == (1000, 1 << 20, 5.0)
     now[0] += 6
     assert budget.meter is not None
     assert budget.meter.over() == "time"

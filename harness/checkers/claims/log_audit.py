@@ -24,6 +24,7 @@ from harness.violations import TYPES, ViolationType
 
 ID_WORDS = 3  # first words of an effect, which identify it: command, key, value
 
+MAX_EXAMPLES: Final = 20
 UNLOGGED: Final = TYPES["write-not-logged"]
 FAILED: Final = TYPES["failed-write-logged"]
 TWICE: Final = TYPES["write-logged-twice"]
@@ -83,8 +84,8 @@ class LogAudit:
         ]
         logged = Counter(effect for effects in entries for effect in effects)
         findings = Findings(recorded)
-        self._wrong(findings, recorded, logged)
-        self._split(findings, recorded, entries)
+        examples = self._wrong(findings, recorded, logged)
+        examples += self._split(findings, recorded, entries)
         self._early(findings, recorded)
         problems = [f"{n} {what}" for what, n in findings.counts.items()]
         wrong = findings.counts.total()
@@ -96,6 +97,7 @@ class LogAudit:
             "entries": sum(digests.entries for digests in shards) or len(log),
             "effects": sum(logged.values()),
             "wrong": wrong,
+            "examples": examples[:MAX_EXAMPLES],
             "digests": msgspec.to_builtins(shards),
         }
         if different := [f"{k.holder}, {_differs(k)}" for shard in shards for k in shard.keys]:
@@ -124,8 +126,10 @@ class LogAudit:
 
     def _wrong(
         self, findings: Findings, recorded: Recorded, logged: Counter[tuple[str, ...]]
-    ) -> None:
+    ) -> list[dict[str, Any]]:
+        """Add the operations that disagree with the log; return them as `examples`."""
         committed = set(logged)
+        examples = []
 
         for p in recorded.pairs:
             op = p.done if p.type == "ok" and p.done is not None else p.invoke
@@ -133,15 +137,20 @@ class LogAudit:
                 count = logged[effect]
                 if p.type == "ok" and count == 0:
                     _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
+                    examples.append(_example(UNLOGGED, op, effect))
                 elif p.type == "fail" and count:
                     _report(findings, FAILED, p)
+                    examples.append(_example(FAILED, op, effect))
                 elif count > 1:
                     _report(findings, TWICE, p)
+                    examples.append(_example(TWICE, op, effect))
             if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
                 shown = self._workload.shown(op)
                 for effect in () if committed.issuperset(shown) else shown:
                     if effect not in committed:
                         _report(findings, UNCOMMITTED, p)
+                        examples.append(_example(UNCOMMITTED, op, effect))
+        return examples
 
     def _early(self, findings: Findings, recorded: Recorded) -> None:
         """Add the operations that were answered before a write that they made or showed could be on
@@ -169,8 +178,9 @@ class LogAudit:
 
     def _split(
         self, findings: Findings, recorded: Recorded, entries: Sequence[Sequence[tuple[str, ...]]]
-    ) -> None:
-        """Add the operations whose effects are not all in one entry."""
+    ) -> list[dict[str, Any]]:
+        """Add the operations whose effects are not all in one entry; return them as `examples`."""
+        examples = []
         place = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
         atomic = self._workload if isinstance(self._workload, Atomic) else None
@@ -184,6 +194,8 @@ class LogAudit:
                 continue
             if found and not any(members[n].issuperset(effects) for n in found):
                 _report(findings, SPLIT, p, entries=len(found))
+                examples.append(_example(SPLIT, op, [" ".join(effect) for effect in effects]))
+        return examples
 
     @staticmethod
     def _differing(digests: Digests, damaged: Container[str]) -> list[str]:
@@ -213,6 +225,11 @@ class LogAudit:
 def _is_keyed(value: Any) -> bool:
     """Return whether a value has its key before it."""
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
+
+
+def _example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
+    """Return an item of the evidence's `examples`, which programs read since d120ed1."""
+    return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 
 def _report(
