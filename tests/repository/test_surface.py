@@ -1,7 +1,8 @@
-"""What users rely on stays: names with their arguments, commands, entry points, files, routes, exit
-codes and variables, as `surface.txt` lists them."""
+"""The public surface of every release, and what was added since, stays available."""
 
 from __future__ import annotations
+
+import hashlib
 
 import msgspec
 import pytest
@@ -9,23 +10,37 @@ import pytest
 from harness.history.record import Results
 from tests.support import surface
 from tests.support.compatibility import missing, split, unfit
-from tests.support.surface import GONE, Lines, by_name, fields, read, renewed
+from tests.support.surface import GONE, Lines, fields, losses, read, renewed
 
 LISTED = read(surface.LIST.read_text())
-HOW = "keep the old name working, see harness/renamed.py, or list it as gone, with the reason"
+HOW = "keep it working (see harness/renamed.py), or list it under [gone] in surface.txt"
+# The beginning of the SHA-256 of each file in released/, so that none is edited or deleted by a
+# renaming across the tree.
+RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "89f013d3f584"}
 
 
-@pytest.fixture(scope="module")
-def now() -> Lines:
-    return surface.today()
+def test_nothing_that_users_rely_on_is_gone() -> None:
+    now = surface.today()
+    lists = surface.releases() | {"any commit": surface.accumulated()}
+    lost = [f"{name}: {each}" for name, lines in lists.items() for each in losses(lines, now)]
+    assert not lost, "\n".join([*lost, HOW])
 
 
-@pytest.mark.parametrize("section", [name for name in LISTED if name != GONE])
-def test_nothing_that_users_rely_on_is_gone(section: str, now: Lines) -> None:
-    listed = LISTED[section]
-    assert len(listed) > 3
-    lost = missing(listed, by_name(section, listed, now[section]))
-    assert not lost, f"{'; '.join(lost)}: {HOW}"
+def test_the_surface_of_a_release_never_changes() -> None:
+    files = surface.RELEASED.iterdir()
+    assert {f.stem: hashlib.sha256(f.read_bytes()).hexdigest()[:12] for f in files} == RELEASES
+    with pytest.raises(FileExistsError):
+        surface.freeze("d120ed1", {})
+
+
+def test_the_loss_of_any_kind_of_item_is_reported() -> None:
+    released = surface.releases()["c9740fa9"]
+    for section, lines in released.items():
+        if section != "names":  # which are looked up in the code
+            name = split(lines[0])[0]
+            assert f"[{section}] {name} is gone" in losses({section: lines}, {section: lines[1:]})
+    for name in ("harness.Missing", "harness.Spec.missing"):
+        assert losses({"names": [name]}, {}) == [f"[names] {name} is gone"]
 
 
 def test_what_is_listed_as_gone_has_a_reason_and_is_not_listed_as_there() -> None:

@@ -1,28 +1,38 @@
-"""The public surface: all that programs, scripts and stored files of users may rely on.
+"""The public surface: everything that the programs, scripts and stored files of users rely on.
 
-    python -m tests.support.surface
+    python -m tests.support.surface                  # add what is new to surface.txt
+    python -m tests.support.surface --release NAME   # write released/NAME.txt, once
 
-adds to `tests/repository/surface.txt` what is new. It removes no line, and adds none that breaks
-what is there: that is done by hand, with the reason in the last section. A list made anew each time
-was rejected, as a loss would then be one changed line among many; so was a list of names alone, as
-an argument that becomes necessary breaks a program as much as a function that is gone.
+`tests/repository/released/` has the surface of each release, and no command changes these files.
+`tests/repository/surface.txt` has what was added since, and the removals that were accepted, each
+with its reason. The first command removes no line, and adds none that breaks a listed one.
 
-Names are those that `harness` exports, those that the documents and `tests/extensions` import, and
-those that have moved. `tests.support.compatibility` says what a line means.
+Public names are those that `harness` exports, those that the documents and `tests/extensions`
+import, and those that have moved. Exported and documented classes count with all their public
+members. `tests.support.compatibility` explains a line.
+
+The surface is read from the imported code. A static comparison, as by griffe, sees neither the old
+names that `harness.renamed` provides nor the constructors that msgspec generates.
 """
 
 from __future__ import annotations
 
+import argparse
 import ast
 import contextlib
+import functools
 import importlib
 import inspect
+import io
+import json
 import re
+import tempfile
+import tomllib
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
-from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import click
 import msgspec
@@ -33,10 +43,29 @@ from tests.support.compatibility import REQUIRED, demanded, missing, split
 
 ROOT = Path(__file__).resolve().parents[2]
 LIST = ROOT / "tests" / "repository" / "surface.txt"
+RELEASED = LIST.with_name("released")
 GONE = "gone"
 # What is read from the environment; ours also stand in constants, or are given to commands.
 VARIABLE = re.compile(r'(?:environ\.get\(|envvar=)"([A-Z_]+)"|"(HARNESS_[A-Z_]+)["=]')
 OURS = ("harness", "targets")
+SERVERS = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
+TYPED_JSON = {
+    "hunt.json": "harness.hunt.engine.Found",
+    "runs.jsonl": "harness.hunt.engine.Ended",
+    "matrix.json": "harness.cli.matrix_state.Progress",
+    "failed.json": "harness.results.listing.Entry",
+    "selftest.jsonl": "harness.hunt.selftest.Hunt",
+    "bench.json": "harness.bench.measure.Results",
+    "up --json": "harness.testing.attended.Described",
+    "fault --json": "harness.testing.attended.Begun",
+    "heal --json": "harness.testing.attended.Healed",
+}
+IMPOSSIBLE_READ = """
+{:process 0, :type :invoke, :f :write, :value 1}
+{:process 0, :type :ok, :f :write, :value 1}
+{:process 1, :type :invoke, :f :read, :value nil}
+{:process 1, :type :ok, :f :read, :value 2}
+"""
 Lines = dict[str, list[str]]  # by section
 
 
@@ -85,13 +114,21 @@ def _inherited(made: ast.ClassDef, bound: Mapping[str, str]) -> Iterator[str]:
 
 
 def documents(root: Path) -> Iterator[str]:
-    """Yield the Python in the documents, and that of the examples of extensions."""
+    """Yield the Python in the documents."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         yield from re.findall(r"```python\n(.*?)```", path.read_text(), re.DOTALL)
-    for path in sorted(root.glob("tests/extensions/*.py")):
-        yield path.read_text()
 
 
+def mentioned(root: Path) -> Iterator[str]:
+    """Yield the names that the text of the documents has in full, as `harness.targets.Hunting`."""
+    for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
+        for name in re.findall(r"`((?:harness|targets)[\w.]*[.:][A-Z]\w*)", path.read_text()):
+            with contextlib.suppress(ImportError, AttributeError):  # the name of a file
+                resolved(name.replace(":", "."))
+                yield name.replace(":", ".")
+
+
+@functools.cache
 def resolved(name: str) -> Any:
     """Return what a dotted name stands for. Raises ImportError or AttributeError."""
     parts = name.split(".")
@@ -132,28 +169,40 @@ def line(name: str) -> str:
     return name + (_signature(found) if called or inspect.isroutine(found) else "")
 
 
+@functools.cache
 def _members(kind: type) -> list[str]:
-    """Return the public members of a class that are ours."""
+    """Return the public members of a class that are ours, with instance attributes."""
     found: dict[str, None] = {}
     for each in kind.__mro__:
         if each.__module__.split(".")[0] in OURS:
-            found |= dict.fromkeys([*vars(each), *inspect.get_annotations(each)])
+            found |= dict.fromkeys([*vars(each), *inspect.get_annotations(each), *_assigned(each)])
     return [name for name in found if not name.startswith("_")]
 
 
-def exported() -> Iterator[str]:
-    """Yield what `harness` exports, with the members of classes. What an argument of a constructor
-    has set stands there."""
+def _assigned(kind: type) -> list[str]:
+    """Return the attributes that the methods of a class set on `self`."""
+    definition = _classes(kind.__module__).get(kind.__name__)
+    return [node.attr for node in (ast.walk(definition) if definition else ())
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+            and ast.unparse(node.value) == "self"]  # fmt: skip
+
+
+@functools.cache
+def _classes(module: str) -> dict[str, ast.ClassDef]:
+    tree = ast.parse(inspect.getsource(importlib.import_module(module)))
+    return {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
+
+
+def public_names(root: Path) -> Iterator[str]:
+    """Yield exported and documented names with the members of classes, and what extensions use."""
     import harness
 
-    for each in harness.__all__:
-        name = f"harness.{each}"
+    exported = [f"harness.{name}" for name in getattr(harness, "__all__", ())]
+    for name in [*exported, *shown(documents(root)), *mentioned(root)]:
         yield name
-        found = resolved(name)
-        if inspect.isclass(found):
-            given = line(name)
-            yield from (f"{name}.{member}" for member in _members(found)
-                        if not re.search(rf"\b{member}\b", given.removeprefix(name)))  # fmt: skip
+        if inspect.isclass(found := resolved(name)):
+            yield from (f"{name}.{member}" for member in _members(found))
+    yield from shown(path.read_text() for path in sorted(root.glob("tests/extensions/*.py")))
 
 
 def _signature(of: Any, *, method: bool = False) -> str:
@@ -174,6 +223,7 @@ def _signature(of: Any, *, method: bool = False) -> str:
 def commands(group: click.Group) -> Iterator[str]:
     """Yield commands, their arguments and options, and the values of options that have few."""
     context = click.Context(group)
+    yield from (flag for each in group.get_params(context) for flag in each.opts)
     for name in group.list_commands(context):
         command = group.get_command(context, name)
         assert command is not None
@@ -189,11 +239,55 @@ def commands(group: click.Group) -> Iterator[str]:
                 yield from (f"{name} {max(each.opts, key=len)}={c}" for c in each.type.choices)
 
 
-def registered() -> Iterator[str]:
-    """Yield the names in the groups of entry points."""
-    for group in entry_points().groups:
-        if group.startswith("harness."):
-            yield from (f"{group}/{entry.name}" for entry in entry_points(group=group))
+def server_options(module: str) -> Iterator[str]:
+    """Yield the arguments of a server that is started with `python -m`."""
+    main = resolved(f"{module}.__main__.main")
+    stop = mock.patch.object(
+        argparse.ArgumentParser, "parse_args", autospec=True, side_effect=SystemExit
+    )
+    with stop as parse_args, contextlib.suppress(SystemExit):
+        main()
+    for each in parse_args.call_args.args[0]._actions:
+        must = REQUIRED if each.required else ""
+        for flag in each.option_strings or [each.dest.upper()]:
+            yield f"{module} {flag}{must}"
+            yield from (f"{module} {flag}={choice}" for choice in each.choices or ())
+
+
+def registered(root: Path) -> Iterator[str]:
+    """Yield the names in the groups of entry points, and the installed programs."""
+    project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
+    for group, entries in (project["entry-points"] | {"scripts": project["scripts"]}).items():
+        yield from (f"{group}/{name}" for name in entries)
+
+
+def routes(application: Any) -> Iterator[str]:
+    """Yield the methods and paths of a Starlette application."""
+    for route in application.routes:
+        yield from (f"{method} {route.path}" for method in getattr(route, "methods", ["GET"]))
+
+
+def pytest_names(plugin: Any) -> Iterator[str]:
+    """Yield the fixtures, markers and settings of a pytest plugin."""
+    pytest = mock.Mock()
+    plugin.pytest_addoption(pytest)
+    plugin.pytest_configure(pytest)
+    yield from (f"setting {call.args[0]}" for call in pytest.addini.mock_calls)
+    for call in pytest.addinivalue_line.mock_calls:
+        yield f"marker {call.args[1].partition('(')[0]}"
+    yield from (f"fixture {name}" for name in vars(plugin) if name.startswith("harness_"))
+
+
+def action_inputs(root: Path) -> list[str]:
+    """Return the inputs of the GitHub action."""
+    inputs = (root / "action.yml").read_text().partition("\ninputs:")[2].partition("\nruns:")[0]
+    return re.findall(r"^  ([\w-]+):", inputs, re.MULTILINE)
+
+
+def bugs() -> Iterator[str]:
+    """Yield what `--bug` takes, by target."""
+    for name in names("harness.targets"):
+        yield from (f"{name} {bug}" for bug in getattr(load("harness.targets", name), "bugs", ()))
 
 
 def options() -> Iterator[str]:
@@ -234,30 +328,82 @@ def stored() -> Iterator[str]:
         yield from fields(f"history.jsonl {name}", noted)
 
 
-def today() -> Lines:
-    """Return the surface of the sources, in sections."""
+def documents_in_json() -> Iterator[str]:
+    """Yield the fields of the other JSON documents that have a type."""
+    for name, kind in TYPED_JSON.items():
+        yield from fields(name, resolved(kind))
+
+
+def keys(name: str, value: Any) -> Iterator[str]:
+    """Yield the paths of the keys in a JSON value; `*` stands for the name of a claim."""
+    if isinstance(value, list):
+        for each in value:
+            yield from keys(name, each)
+    elif isinstance(value, dict):
+        for key, each in value.items():
+            path = f"{name}.{'*' if name.endswith('.claims') else key}"
+            yield path
+            yield from keys(path, each)
+
+
+def printed() -> Iterator[str]:
+    """Yield the fields that `--json` prints, and the columns of `--csv`."""
+    from harness.cli import run_command
+
+    def output(*arguments: str) -> str:
+        with (
+            contextlib.redirect_stdout(text := io.StringIO()),
+            contextlib.redirect_stderr(io.StringIO()),
+        ):
+            run_command([*arguments])
+        return text.getvalue()
+
+    with tempfile.TemporaryDirectory() as folder:
+        run = ("run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
+               "--rate", "50", "--seed", "1", "--results", folder)  # fmt: skip
+        yield from keys("run --json", json.loads(output(*run, "--json")))
+        history = Path(folder, "history.edn")
+        history.write_text(IMPOSSIBLE_READ)
+        check = ("check", str(history), "--model", "register")
+        yield from keys("check --json", json.loads(output(*check, "--json")))
+        header = output(*check, "--csv").splitlines()[0]
+        yield from (f"check --csv {column}" for column in header.split(","))
+
+
+def today(root: Path = ROOT) -> Lines:
+    """Return the surface of the imported code, in sections. `root`: the checkout of that code."""
     from harness import verdicts
     from harness.checkers import consistency, convergence
     from harness.checkers.isolation import LEVELS
     from harness.cli import cli
     from harness.serve.app import application
+    from harness.testing import control
+    from harness.violations import TYPES
 
     moved = [old.replace(":", ".") for old in TABLE if "/" not in old]
-    sources = [path for name in OURS for path in ROOT.glob(f"{name}/**/*.py")]
+    sources = [path for name in OURS for path in root.glob(f"{name}/**/*.py")]
     known = {"unreachable": verdicts.UNREACHABLE, "wrong usage": verdicts.USAGE,
              "crash": verdicts.CRASH, "interrupted": verdicts.INTERRUPTED}  # fmt: skip
     codes = {{True: "valid", False: "invalid"}.get(v, "unknown"): c
              for v, c in verdicts.CODES.items()} | known  # fmt: skip
     return {
-        "names": _once(map(line, [*exported(), *shown(documents(ROOT)), *moved])),
+        "names": _once(map(line, [*public_names(root), *moved])),
         "commands": _once(commands(cli)),
-        "entry points": _once(registered()),
+        "options of servers": _once(each for name in SERVERS for each in server_options(name)),
+        "entry points": _once(registered(root)),
+        "pytest plugin": _once(pytest_names(resolved("consistency_harness.pytest_plugin"))),
+        "inputs of the action": _once(action_inputs(root)),
+        "deliberate bugs": _once(bugs()),
+        "types of violations": _once(TYPES),
         "options of targets": _once(options()),
         "levels of harness check --model": _once(
             [*LEVELS, *consistency.MODELS, *convergence.MODELS]
         ),
         "files of a run": _once(stored()),
-        "routes of harness serve": _once(r.path or "/" for r in application(ROOT, ()).routes),  # type: ignore[attr-defined]
+        "other JSON documents": _once(documents_in_json()),
+        "output of commands": _once(printed()),
+        "routes of harness serve": _once(routes(application(root, ()))),
+        "routes of harness up": _once(routes(control.application(mock.Mock(), "", print))),
         "exit codes": _once(f"{code} {what}" for what, code in codes.items()),
         "environment variables": _once(
             "".join(found) for path in sources for found in VARIABLE.findall(path.read_text())
@@ -323,14 +469,51 @@ def renewed(listed: Lines, now: Lines) -> Lines:
     return made | ({GONE: listed[GONE]} if GONE in listed else {})
 
 
+def releases() -> dict[str, Lines]:
+    """Return the surface of each release."""
+    return {path.stem: read(path.read_text()) for path in sorted(RELEASED.glob("*.txt"))}
+
+
+def accumulated() -> Lines:
+    """Return the surface of all releases together with what was added since."""
+    found: dict[str, dict[str, str]] = {}
+    for lines in [*releases().values(), read(LIST.read_text())]:
+        for section, its in lines.items():
+            found.setdefault(section, {}).update((split(each)[0], each) for each in its)
+    return {section: list(its.values()) for section, its in found.items()}
+
+
+def losses(listed: Lines, now: Lines) -> list[str]:
+    """Return what users of the listed surface no longer have, except for accepted removals."""
+    gone = {each.partition(": ")[0] for each in read(LIST.read_text())[GONE]}
+    found = []
+    for section, lines in listed.items():
+        if section != GONE:
+            lines = [each for each in lines if split(each)[0] not in gone]
+            today = by_name(section, lines, now.get(section, []))
+            found += [f"[{section}] {each}" for each in missing(lines, today)]
+    return found
+
+
+def freeze(release: str, lines: Lines) -> None:
+    """Write the surface of a release. Raises FileExistsError rather than replace it."""
+    with (RELEASED / f"{release}.txt").open("x") as file:
+        file.write(written(lines, f"# The public surface of {release}. Never edit this file.\n"))
+
+
 def main() -> None:
-    text = LIST.read_text() if LIST.exists() else ""
-    head = text[: text.index("\n[")] if "\n[" in text else "# The public surface\n"
-    before = read(text)
-    after = renewed(before, today())
-    LIST.write_text(written(after, head))
-    count = sum(map(len, after.values())) - sum(map(len, before.values()))
-    print(f"{count} lines are new in {LIST.relative_to(ROOT)}")
+    parser = argparse.ArgumentParser(description="Record the public surface.")
+    parser.add_argument("--release", metavar="NAME", help="record it as that of a new release")
+    if release := parser.parse_args().release:
+        freeze(release, today())
+        return
+    text = LIST.read_text()
+    after = renewed(accumulated(), today())
+    for released in releases().values():
+        for section, lines in released.items():
+            after[section] = sorted({*after[section]} - {*lines})
+    LIST.write_text(written(after, text[: text.index("\n[")]))
+    print(f"updated {LIST.relative_to(ROOT)}")
 
 
 if __name__ == "__main__":
