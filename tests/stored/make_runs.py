@@ -1,10 +1,10 @@
-"""Makes the run folders in `runs.tar.xz`, with a released version that is installed apart:
+"""Write the samples in `runs.tar.xz` and `hunt-RELEASE.tar.xz` with an installed release:
 
-    python -m tests.stored.make_runs d120ed1 path/to/its/bin/harness
+    python -m tests.stored.make_runs c9740fa9 path/to/its/bin/harness
 
-They are small runs of every workload of the release, without faults on `memorydb` and with faults
-on `redis-model`, and one on real servers. Kept are the files that are read again; the archive keeps
-the runs of the other releases as they are.
+The samples are small simulated runs of every workload of the release, one run on real servers, and
+a hunt. Only the files that the harness reads again are stored. The runs of other releases stay in
+the archive unchanged.
 """
 
 from __future__ import annotations
@@ -13,28 +13,37 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 
-from tests.stored import SAFELY
+from tests.stored import SAFELY, anonymous
 
 ARCHIVE = Path(__file__).with_name("runs.tar.xz")
 KEPT = ("test.json", "history.jsonl", "results.json", "hashes.json")
-OLDEST = ("register", "wait", "replica-reads", "set", "counter", "queue", "lock", "ttl")
+FIRST = ("register", "wait", "replica-reads", "set", "counter", "queue", "lock", "ttl")
+SECOND = (*FIRST, "rw-register", "list-append", "bank", "keyspace", "sessions", "stream")
 WORKLOADS = {
-    "d120ed1": (*OLDEST, "transactions"),
-    "8f14c01": (*OLDEST, "rw-register", "list-append", "bank", "keyspace", "sessions", "stream"),
+    "d120ed1": (*FIRST, "transactions"),
+    "8f14c01": SECOND,
+    "c9740fa9": (*SECOND, "messages", "dialogues"),
 }
 SMALL = ("--rate", "60", "--concurrency", "4", "--seed", "1")
+HUNT = ("--target", "redis-model", "--bug", "commands-lost-by-replicas", "--workload", "set",
+        "--nemesis", "none", "--time-limit", "2", "--runs", "2", "--at-once", "1")  # fmt: skip
 
 
 def arguments(commit: str) -> list[tuple[str, ...]]:
-    """Return the arguments of each run, beside SMALL."""
+    """Return the arguments of each run, in addition to SMALL."""
     runs: list[tuple[str, ...]] = []
     for workload in WORKLOADS[commit]:
         quiet = ("--target", "memorydb", "--workload", workload, "--time-limit", "2")
         faulty = ("--target", "redis-model", "--workload", workload, "--time-limit", "3",
                   "--nemesis", "partition,failover")  # fmt: skip
-        runs += [(*quiet, "--env", "simulated"), (*faulty, "--env", "simulated")]
+        # The third release has the format of the second, which has fault-free samples already.
+        if commit != "c9740fa9" or workload in ("set", "messages", "dialogues"):
+            runs.append((*quiet, "--env", "simulated"))
+        if workload != "dialogues":  # which needs commands that redis-model lacks
+            runs.append((*faulty, "--env", "simulated"))
     memorydb = ("--target", "memorydb", "--env", "simulated", "--time-limit", "6")
     return [
         *runs,
@@ -46,23 +55,41 @@ def arguments(commit: str) -> list[tuple[str, ...]]:
     ]  # fmt: skip
 
 
-def main(commit: str, harness: str) -> None:
+def execute(folder: Path, *command: str) -> None:
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    print(done.returncode, *command[1:], (done.stdout or done.stderr).partition("\n")[0])
+
+
+def pack(archive: Path, root: Path, files: Iterable[Path]) -> None:
+    with tarfile.open(archive, "w:xz", preset=9) as packed:
+        for file in sorted(files):
+            packed.add(file, file.relative_to(root), filter=anonymous)
+
+
+def make_runs(commit: str, harness: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        if ARCHIVE.exists():
-            with tarfile.open(ARCHIVE) as archive:
-                archive.extractall(root, **SAFELY)
+        with tarfile.open(ARCHIVE) as archive:
+            others = [each for each in archive if not each.name.startswith(commit)]
+            archive.extractall(root, others, **SAFELY)
         for given in arguments(commit):
-            command = [harness, "run", *SMALL, *given, "--results", str(root / commit)]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            print(done.returncode, *given, done.stdout.partition("\n")[0], flush=True)
-        runs = sorted(path.parent for path in root.glob("*/*/*Z/test.json"))
-        with tarfile.open(ARCHIVE, "w:xz", preset=9) as archive:
-            for run in runs:
-                for name in KEPT:
-                    if (run / name).exists():
-                        archive.add(run / name, (run / name).relative_to(root))
+            execute(root, harness, "run", *SMALL, *given, "--results", commit)
+        pack(ARCHIVE, root, (file for name in KEPT for file in root.glob(f"*/*/*Z/{name}")))
+
+
+def make_hunt(commit: str, harness: str) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        root = Path(folder)
+        execute(root, harness, "hunt", *SMALL, *HUNT)
+        files = [file for file in root.rglob("*.json*") if not file.name.startswith(".")]
+        for file in files:  # a hunt stores absolute paths
+            text = file.read_text().replace(f"{root}/", "")
+            file.write_text(text.replace(f"{tempfile.gettempdir()}/", ""))
+        pack(ARCHIVE.with_name(f"hunt-{commit}.tar.xz"), root, files)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    release, program = sys.argv[1], str(Path(sys.argv[2]).absolute())
+    if release not in ("d120ed1", "8f14c01"):  # which have no `harness hunt`
+        make_hunt(release, program)
+    make_runs(release, program)

@@ -2,8 +2,9 @@
 
 An archive `reference-RELEASE.tar.xz` has two folders, `whole` (a log from its beginning) and
 `trimmed` (the rest of a log, and the snapshots that it needs). Each has the folders of the AZs,
-`objects` with the snapshots, and `digests.json`, a digest of every key. To make one, give a Python
-in which that release is installed:
+`objects` with the snapshots, and `digests.json`, a digest of every key. From c9740fa9 on, a third
+folder, `functions`, is like `trimmed` but has a library of functions (snapshot format 3). To make
+an archive, pass a Python in which that release is installed:
 
     python -m tests.stored.reference_data .../bin/python tests/stored/reference-RELEASE.tar.xz
 """
@@ -29,12 +30,13 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.environments.ports import Ports
-from tests.stored import SAFELY
+from tests.stored import SAFELY, anonymous
 
 HERE = Path(__file__).parent
 RELEASES = ("d120ed1", "8f14c01", "c9740fa9")
 AZS = ("az1", "az2", "az3")
 EVERY = 40  # entries between snapshots
+LIBRARY = "#!lua name=stored\nredis.register_function('answer', function() return 42 end)"
 YEAR_2100_MS = 4_102_444_800_000
 READS: dict[bytes, tuple[str, ...]] = {  # by type; the key comes after the first word
     b"string": ("GET",), b"hash": ("HGETALL",), b"list": ("LRANGE", "0", "-1"),
@@ -183,13 +185,18 @@ def is_trimmed(folder: Path) -> bool:
 def make(python: str, archive: Path) -> None:
     """Make an archive with a release."""
     with tempfile.TemporaryDirectory() as where, tarfile.open(archive, "w:xz", preset=9) as out:
-        for state, every in (("whole", 0), ("trimmed", EVERY)):
+        for state, every in (("whole", 0), ("trimmed", EVERY), ("functions", EVERY)):
+            if state == "functions" and any(old in archive.name for old in RELEASES[:2]):
+                continue
             folder = Path(where, state)
             folder.mkdir()
             cluster = Cluster(folder, python, every)
             try:
                 cluster.start(create=True)
                 cluster.wait()
+                if state == "functions":
+                    with cluster.client() as client:
+                        client.execute_command("FUNCTION", "LOAD", LIBRARY)
                 seed = 0
                 while seed < 2 or (every and not is_trimmed(folder)):
                     seed += 1
@@ -202,13 +209,7 @@ def make(python: str, archive: Path) -> None:
             (folder / "digests.json").write_text(json.dumps(found, sort_keys=True))
             for name in (*AZS, "objects", "digests.json"):
                 if (folder / name).exists():
-                    out.add(folder / name, f"{state}/{name}", filter=_nobody)
-
-
-def _nobody(info: tarfile.TarInfo) -> tarfile.TarInfo:
-    info.uid = info.gid = info.mtime = 0
-    info.uname = info.gname = ""
-    return info
+                    out.add(folder / name, f"{state}/{name}", filter=anonymous)
 
 
 if __name__ == "__main__":

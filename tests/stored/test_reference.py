@@ -16,17 +16,19 @@ import pytest
 from redis.asyncio import Redis
 
 from harness.host import Disk
+from targets.engine.rdb_file import Loader
 from targets.memorydb_py.log.earlier import take_over
 from targets.memorydb_py.log.share import Share
 from targets.memorydb_py.log.store import Meta, Store
 from targets.memorydb_py.snapshots.objects import ObjectsOf
-from tests.stored import SAFELY
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
 from tests.stored.reference_data import AZS, RELEASES, digests, unpacked
+from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.logs import Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
-from tests.targets.memorydb_py.shards import ROUNDS, SHORT, Shards
+from tests.targets.memorydb_py.shards import SHORT, Shards
 
-SHARED = Path(__file__).resolve().parents[3] / "shared" / "cases" / "stored"
+LARGE = LARGE_SAMPLES / "memorydb-data-d120ed1.tar.xz"
 
 
 def files_in(folder: Path) -> dict[str, bytes]:
@@ -72,8 +74,14 @@ class Stored(Shards):
         return found[0]
 
 
-@pytest.mark.parametrize("state", ["whole", "trimmed"])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(
+    ("release", "state"),
+    [
+        *((release, "trimmed") for release in RELEASES),  # snapshots and a log
+        (RELEASES[0], "whole"),
+        *(soak(release, "whole") for release in RELEASES[1:]),
+    ],
+)
 def test_data_of_a_release_open_whole(release: str, state: str, tmp_path: Path) -> None:
     """Every key is there, in every node; the log goes on, and newer snapshots replace the old."""
     folder = unpacked(release, tmp_path) / state
@@ -102,6 +110,24 @@ def test_data_of_a_release_open_whole(release: str, state: str, tmp_path: Path) 
         assert {key: found[key] for key in expected} == expected
         assert len(found) == len(expected) + 10
         assert not shards.exits
+
+    Stored(0, folder).run(scenario, begin=False)
+
+
+def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None:
+    folder = unpacked("c9740fa9", tmp_path) / "functions"
+    assert not any(b"register_function" in file.read_bytes() for file in folder.glob("az?/*"))
+    for file in files_in(folder / "objects").values():
+        assert Loader(file).auxiliary[b"memorydb-format"] == b"3"
+
+    async def scenario(shards: Stored) -> None:
+        await shards.copy()
+        for az in AZS:
+            shards.start(az)
+        for name in shards.names:
+            shards.start_node(name)
+        assert await shards.digests() == json.loads((folder / "digests.json").read_text())
+        assert await (await shards.to_primary()).ask("FCALL answer 0") == 42
 
     Stored(0, folder).run(scenario, begin=False)
 
@@ -190,8 +216,8 @@ async def crash_everywhere(host: Any, files: Mapping[str, bytes], *, power: bool
     raise AssertionError
 
 
-@pytest.mark.parametrize("power", [False, True])
-@pytest.mark.parametrize("state", ["whole", "trimmed"])
+@pytest.mark.parametrize("power", [soak(False), True])
+@pytest.mark.parametrize("state", [soak("whole"), "trimmed"])
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_crash_after_any_step_of_opening_loses_nothing(
     release: str, state: str, power: bool, tmp_path: Path
@@ -216,7 +242,7 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
     Logs(0).run(scenario, begin=False)
 
 
-@pytest.mark.parametrize("seed", range(ROUNDS))
+@pytest.mark.parametrize("seed", seeds(2, 40))
 def test_machines_that_fail_while_old_data_are_opened_lose_nothing(
     seed: int, tmp_path: Path
 ) -> None:
@@ -265,12 +291,11 @@ async def value_of(client: Redis, key: bytes, kind: str) -> Any:
     return await client.xrange(key), groups, (await client.xinfo_stream(key))["last-generated-id"]
 
 
+@pytest.mark.soak
+@pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
 def test_a_larger_database_of_the_first_release_opens_whole(tmp_path: Path) -> None:
     """4,361 keys of every type; the log has only its end, so the snapshots are needed."""
-    archive = SHARED / "memorydb-data-d120ed1.tar.xz"
-    if not archive.exists():
-        pytest.skip(f"no {archive}")
-    with tarfile.open(archive) as packed:
+    with tarfile.open(LARGE) as packed:
         packed.extractall(tmp_path, **SAFELY)
     expected = json.loads((tmp_path / "data" / "digest-old.json").read_text())
 

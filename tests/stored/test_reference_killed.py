@@ -1,7 +1,7 @@
 """AZs are killed by SIGKILL while they open data of the first release, under load: nothing that the
 data had, or that was acknowledged since, is lost.
 
-`HARNESS_ROUNDS=20 python -m pytest -s tests/stored/test_reference_killed.py` kills 100 times.
+Each round kills five times. `test_reference.py` has the simulated counterparts.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ import pytest
 import redis.exceptions as rx
 
 from tests.stored.reference_data import AZS, Cluster, unpacked
+from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.real
 
-ROUNDS = int(os.environ.get("HARNESS_ROUNDS", "1"))
+ROUNDS = seeds(1)
 
 
 class Writer(threading.Thread):
@@ -64,11 +65,11 @@ def kill_while_it_opens(cluster: Cluster, az: str, rng: random.Random) -> str:
     return "both" if len(kinds) == 2 else "new" if True in kinds else "old"
 
 
-@pytest.mark.timeout(60 + 90 * ROUNDS)
+@pytest.mark.timeout(60 + 90 * len(ROUNDS))
 def test_azs_are_killed_while_they_open_old_data(tmp_path: Path) -> None:
     left = {"old": 0, "new": 0, "both": 0}
     acknowledged = 0
-    for round in range(ROUNDS):
+    for round in ROUNDS:
         rng = random.Random(round)
         state = ["trimmed", "whole"][round % 2]
         folder = unpacked("d120ed1", tmp_path / str(round)) / state
@@ -86,7 +87,10 @@ def test_azs_are_killed_while_they_open_old_data(tmp_path: Path) -> None:
                 cluster.kill(az)
                 left[kill_while_it_opens(cluster, az, rng)] += 1
                 cluster.start(az)
-            time.sleep(0.5)
+            wanted, deadline = len(writer.acknowledged) + 20, time.monotonic() + 60
+            while len(writer.acknowledged) < wanted:
+                assert time.monotonic() < deadline, "no writes are acknowledged after the kills"
+                time.sleep(0.02)
             writer.stopped = True
             writer.join()
             cluster.kill()

@@ -1,12 +1,14 @@
 """Run folders that released versions wrote: they open, and have the verdicts that they had.
 
-The samples are in `runs.tar.xz`, made by `make_runs.py`; more, larger ones may be beside the
-project, in `shared/cases/stored`.
+The samples are in `runs.tar.xz`, made by `make_runs.py`; larger ones may be in the folder
+that HARNESS_STORED_SAMPLES names.
 """
 
 from __future__ import annotations
 
+import json
 import random
+import re
 import shutil
 import tarfile
 from collections.abc import Mapping
@@ -29,11 +31,13 @@ from harness.running.plan import read_plan
 from harness.running.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
-from tests.stored import SAFELY
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFELY
 from tests.stored.make_runs import ARCHIVE, WORKLOADS
+from tests.support.exploration import SEED, amount, soak
 from tests.support.headlines import faults_of
+from tests.support.surface import keys
 
-SHARED = Path(__file__).resolve().parents[3] / "shared/cases/stored/runs-d120ed1.tar.xz"
+LARGE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
 
 
 # Verdicts that differ from those that the release gave, by the name of the test: what is judged
@@ -46,9 +50,7 @@ MENDED = {
 
 
 def names(archive: Path) -> list[str]:
-    """Return the folders of the runs in an archive; none if it is not there."""
-    if not archive.exists():
-        return []
+    """Return the folders of the runs in an archive."""
     with tarfile.open(archive) as packed:
         return [str(Path(n).parent) for n in packed.getnames() if n.endswith("/test.json")]
 
@@ -67,11 +69,6 @@ def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return unpacked(ARCHIVE, tmp_path_factory.mktemp("samples"))
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpacked(SHARED, tmp_path_factory.mktemp("shared"))
-
-
 def sample(samples: Path, begin: str) -> Path:
     """Return the first sample whose name begins so."""
     return samples / next(name for name in SAMPLES if name.startswith(begin))
@@ -87,7 +84,11 @@ def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) 
     """Judge and report a run: the run, and each claim that was judged, has the verdict it had,
     unless a checker was mended. Return the results."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
+    fields = set(keys("", json.loads(run.results.read_text())["claims"]))
     judged = campaign.judge_again(run)
+    claims = msgspec.to_builtins(judged.results.claims)
+    if json.loads(run.test.read_text()).get("format"):  # for d120ed1 see [gone] in surface.txt
+        assert fields - set(keys("", claims)) == set(), "released fields of the evidence"
     now = {name: claim.valid for name, claim in judged.results.claims.items()}
     assert now.items() >= (judged_claims(before) | changed).items()
     assert judged.results.valid == worst([before.valid, *changed.values()]), judged.results.why
@@ -96,22 +97,31 @@ def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) 
     return judged.results
 
 
-@pytest.mark.parametrize("name", SAMPLES)
+def is_routine(name: str) -> bool:
+    """Return whether a sample is a fault-free run whose workload also has a sample with faults."""
+    release, test, _ = name.split("/")
+    return release != "c9740fa9" and test.endswith("-none") and not re.search("commands|set", test)
+
+
+@pytest.mark.parametrize("name", [soak(name) if is_routine(name) else name for name in SAMPLES])
 def test_a_stored_run_has_the_verdict_that_it_had(name: str, samples: Path) -> None:
     results = check_again(Run(samples / name), MENDED.get(name.rpartition("/")[0]))
     if results.valid is False:  # of almost every workload
         assert faults_of(results.headline or "") == [], results.headline
 
 
-@pytest.mark.parametrize("name", names(SHARED))
-def test_a_larger_run_has_the_verdict_that_it_had(name: str, shared: Path) -> None:
-    check_again(Run(shared / name))
+@pytest.mark.soak
+@pytest.mark.skipif(not LARGE.exists(), reason=NO_LARGE_SAMPLES)
+def test_larger_runs_have_the_verdicts_that_they_had(tmp_path: Path) -> None:
+    unpacked(LARGE, tmp_path)
+    for name in names(LARGE):
+        check_again(Run(tmp_path / name))
 
 
 def test_a_run_that_was_killed_at_any_moment_is_judged(samples: Path, tmp_path: Path) -> None:
     """It is never valid, and has no other violation than the whole run."""
-    rng = random.Random(1)
-    for name in SAMPLES[::3]:
+    rng = random.Random(SEED or 1)
+    for name in rng.sample(SAMPLES, amount(6, len(SAMPLES))):
         run = Run(shutil.copytree(samples / name, tmp_path / name))
         whole = campaign.judge_again(run).results
         written = run.history.read_bytes()
@@ -128,17 +138,15 @@ def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> N
         assert {results.valid for results in found} >= {True, False}
 
 
-@pytest.mark.parametrize("name", [n for n in SAMPLES if "redis-wait" not in n])
-def test_the_faults_of_a_stored_run_can_be_injected_again(
-    name: str, samples: Path, tmp_path: Path
-) -> None:
+def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_path: Path) -> None:
     """Nothing in its plan is refused, and every fault that was injected is in it."""
-    run = Run(samples / name)
-    record = run.read_record()
-    plan = assemble(record.spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
-    began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
-    assert len(plan.faults) >= sum(event.happened for event in began)
-    assert read_plan(run.test) == record.plan
+    for name in [each for each in SAMPLES if "redis-wait" not in each]:
+        run = Run(samples / name)
+        record = run.read_record()
+        plan = assemble(record.spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
+        began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
+        assert len(plan.faults) >= sum(event.happened for event in began), name
+        assert read_plan(run.test) == record.plan, name
 
 
 def test_a_run_of_the_first_release_replays_and_says_what_differs(
@@ -154,7 +162,7 @@ def test_a_run_of_the_first_release_replays_and_says_what_differs(
 
 def test_histories_of_the_last_format_are_read_as_they_are(samples: Path) -> None:
     for name in SAMPLES:
-        if name.startswith("8f14c01"):
+        if not name.startswith("d120ed1"):
             history = samples / name / "history.jsonl"
             assert [
                 encode(op) for op in read_history(history)[0]
@@ -175,8 +183,9 @@ def test_runs_of_all_releases_are_listed_compared_and_exported(
     samples: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert {entry.path for entry in entries(samples)} == set(SAMPLES)
-    old, new = (sample(samples, f"{commit}/memorydb-set") for commit in WORKLOADS)
-    assert run_command(["compare", str(old), str(new)]) == 0
+    old, *later = (sample(samples, f"{commit}/memorydb-set") for commit in WORKLOADS)
+    for new in later:
+        assert run_command(["compare", str(old), str(new)]) == 0
     assert run_command(["export", str(old)]) == 0
     assert ":f :add" in capsys.readouterr().out
 
@@ -234,7 +243,7 @@ def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
 
 def test_a_run_records_the_shards_that_it_found(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", options={"shards": "2"}, nodes=4,
-                time_limit_s=1.0)  # fmt: skip
+                time_limit_s=1.0, rate=20)  # fmt: skip
     campaign.execute(spec, Run(tmp_path / "run"))
     found = Run(tmp_path / "run").read_record().found
     assert [(shard.name, shard.nodes) for shard in found.shards] == [

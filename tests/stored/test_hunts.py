@@ -1,0 +1,44 @@
+"""A hunt folder that c9740fa9 wrote (see `make_runs.py`) can be resumed and reproduced."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from harness.cli import run_command
+from harness.hunt.engine import begun
+from harness.results import Run
+from tests.stored import SAFELY
+
+
+@pytest.fixture
+def hunt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    with tarfile.open(Path(__file__).with_name("hunt-c9740fa9.tar.xz")) as archive:
+        archive.extractall(tmp_path, **SAFELY)
+    monkeypatch.chdir(tmp_path)
+    (folder,) = tmp_path.glob("results/hunt/*Z")
+    for run in folder.glob("*/*/test.json"):  # the archive omits the reports, which are large
+        Run(run.parent).report.touch()
+    return folder
+
+
+def test_a_resumed_hunt_adds_its_failure_to_the_stored_group(hunt: Path) -> None:
+    (before,) = begun(hunt).groups
+    runs = (hunt / "runs.jsonl").read_text()
+    assert run_command(["hunt", "--resume", str(hunt), "--runs", "3", "--at-once", "1"]) == 1
+    (after,) = begun(hunt).groups
+    assert (before.times, after.times) == (2, 3)
+    assert (after.folder, after.command) == (before.folder, before.command)
+    assert json.loads((hunt / "runs.jsonl").read_text().removeprefix(runs))["number"] == 2
+
+
+def test_the_stored_failure_is_invalid_and_its_command_reproduces_it(hunt: Path) -> None:
+    (group,) = begun(hunt).groups
+    for name in ("found", "shrunk"):
+        assert run_command(["check", str(hunt / group.folder / name)]) == 1
+    assert run_command(shlex.split(group.command)[1:]) == 1
+    assert Run(Path("results/latest")).read_results().claims[group.claim].valid is False
