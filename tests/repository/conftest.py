@@ -1,4 +1,4 @@
-"""The packages that are made of the repository."""
+"""The packages that are built from the repository, once for all tests."""
 
 from __future__ import annotations
 
@@ -9,15 +9,42 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
+from tests.support.exploration import EXPLORING
+
+
+def python(*arguments: str | Path) -> None:
+    done = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+
+
+def virtual_environment(folder: Path, package: str | Path) -> Path:
+    """Create a virtual environment with one package and its dependencies; return its `bin`."""
+    python("-m", "venv", "--without-pip", folder)
+    python("-m", "pip", "--python", folder / "bin/python", "install", "--no-compile", package)
+    return folder / "bin"
 
 
 @pytest.fixture(scope="session")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with an sdist, and the wheel that is built from it."""
     folder = tmp_path_factory.mktemp("dist")
-    done = subprocess.run(
-        [sys.executable, "-m", "build", "--outdir", str(folder), str(ROOT)],
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+    # All other tests use the optimized core, so only the nightly run optimizes it a second time.
+    settings = [] if EXPLORING else ["--config-setting=cmake.define.CMAKE_CXX_FLAGS_RELEASE=-O0"]
+    python("-m", "build", *settings, "--outdir", folder, ROOT)
     return folder
+
+
+@pytest.fixture(scope="session")
+def programs(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The `bin` folder of a virtual environment that has only the wheel and its dependencies."""
+    (wheel,) = built.glob("*.whl")
+    return virtual_environment(tmp_path_factory.mktemp("wheel"), wheel)
+
+
+@pytest.fixture(scope="session")
+def with_pytest(programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The `bin` folder of a virtual environment with pytest and the packages of `programs`."""
+    found = virtual_environment(tmp_path_factory.mktemp("pytest"), "pytest")
+    (wheel,), (own,) = (each.parent.glob("lib/*/site-packages") for each in (programs, found))
+    (own / "wheel.pth").write_text(f"{wheel}\n")
+    return found

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from tests.conftest import files_of
+from tests.support.exploration import soak
 
 pytestmark = [pytest.mark.build, pytest.mark.timeout(900)]
 
@@ -57,18 +57,6 @@ def test_a_database(harness_database):
 """
 
 
-@pytest.fixture(scope="module")
-def programs(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of the programs of a new virtual environment with the wheel and pytest."""
-    (package,) = built.glob("*.whl")
-    venv = tmp_path_factory.mktemp("any") / "venv"
-    subprocess.run([sys.executable, "-m", "venv", str(venv)], check=True)
-    install = [venv / "bin/pip", "install", "--quiet", str(package), "pytest"]
-    done = subprocess.run(install, cwd=venv, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr[-2000:]
-    return venv / "bin"
-
-
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
     """A project of the user's."""
@@ -84,9 +72,8 @@ def folder(tmp_path: Path) -> Path:
 
 def run(programs: Path, folder: Path, *words: str, **env: str) -> tuple[int, str]:
     argv = [programs / words[0], *words[1:]]
-    done = subprocess.run(
-        argv, cwd=folder, capture_output=True, text=True, check=False, env={**os.environ, **env}
-    )
+    env = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", **env}  # compile each module once
+    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False, env=env)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -100,7 +87,7 @@ COMMANDS: Sequence[Sequence[str]] = (
 )
 
 
-@pytest.mark.parametrize("path", ["", "."])
+@pytest.mark.parametrize("path", [soak(""), "."])
 def test_commands_work_beside_files_with_the_names_of_ours(
     programs: Path, folder: Path, path: str
 ) -> None:
@@ -112,7 +99,9 @@ def test_commands_work_beside_files_with_the_names_of_ours(
     assert (code, output.split()[0]) == (0, "identical")
 
 
-def test_a_file_named_harness_hides_nothing(programs: Path, folder: Path) -> None:
+def test_a_file_named_harness_hides_nothing(
+    programs: Path, with_pytest: Path, folder: Path
+) -> None:
     """Neither where the path begins with its folder, as that of `python -m pytest` does."""
     for name in HIDING:
         (folder / f"{name}.py").unlink()
@@ -130,14 +119,14 @@ def test_his():
 def test_both(harness_database): ...
 """
     (folder / "test_his.py").write_text(tests)
-    code, output = run(programs, folder, "python", "-m", "pytest", "test_his.py")
+    code, output = run(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
     assert "1 passed, 1 error" in output, output
     assert f"harness_database: rename {folder}/harness.py: " in output
     assert "During handling" not in output
 
     (folder / "harness.py").write_text("raise SystemExit('his script ran')\n")
     (folder / "test_his.py").write_text("def test_both(harness_database): ...\n")
-    code, output = run(programs, folder, "python", "-m", "pytest", "test_his.py")
+    code, output = run(with_pytest, folder, "python", "-m", "pytest", "test_his.py")
     assert f"harness_database: rename {folder}/harness.py: " in output
     assert "his script ran" not in output
 
@@ -147,16 +136,16 @@ def test_a_mistake_in_a_target_is_one_line_with_its_place(programs: Path, folder
     assert (code, output) == (254, "harness: mydb.py:14, in spec: KeyError: 'port'\n")
 
 
-@pytest.mark.parametrize("start", [["pytest"], ["python", "-m", "pytest"]], ids=" ".join)
+@pytest.mark.parametrize("start", [soak(["pytest"]), ["python", "-m", "pytest"]], ids=" ".join)
 def test_tests_import_the_users_package_beside_the_plugin(
-    programs: Path, folder: Path, start: list[str]
+    with_pytest: Path, folder: Path, start: list[str]
 ) -> None:
     for name in HIDING:
         (folder / f"{name}.py").unlink()
     (folder / "mydb.py").write_text("class Mine: ...\n")
     (folder / "tests" / "test_his.py").write_text(TESTS)
     before = files_of(folder)
-    code, output = run(programs, folder, *start, "-p", "no:cacheprovider")
+    code, output = run(with_pytest, folder, *start, "-p", "no:cacheprovider")
     assert code == 0, output
     assert re.search(r"3 passed", output)
     assert {name.split("/")[0] for name in files_of(folder) - before} == {"results"}

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import NO_PUBLIC_HISTORIES, ROOT, SHARED_HISTORIES, require
+from tests.support.exploration import soak
 
 TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 # What makes each of them brief.
@@ -42,6 +43,9 @@ BRIEFLY = {
     "throughput.py": ["--rounds", "1", "--seconds", "0.5"],
     "unordered.py": ["--seeds", "1", "--only", "Viper, Cheng RM"],
 }
+# `make test-all` runs a benchmark of the checkers, of the simulator and of real servers.
+# `make nightly` runs the others.
+SAMPLE = ("isolation.py", "simulation.py", "recovery.py")
 ON_PATH = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
@@ -81,7 +85,7 @@ def test_every_benchmark_is_named_and_run() -> None:
 
 
 def test_every_benchmark_starts() -> None:
-    """The other tests here are slow, and `make test` leaves them out."""
+    """Catches broken imports in the scripts that only `make nightly` runs."""
     has_numpy = importlib.util.find_spec("numpy") and importlib.util.find_spec("matplotlib")
     scripts = [script for script in named() if has_numpy or script not in WITH_NUMPY]
     done = subprocess.run(
@@ -93,7 +97,7 @@ def test_every_benchmark_starts() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("script", named())
+@pytest.mark.parametrize("script", [each if each in SAMPLE else soak(each) for each in named()])
 def test_a_benchmark_prints_its_figures(script: str, nothing_left: Path) -> None:
     require(shutil.which(ON_PATH.get(script, "sh")), f"no {ON_PATH.get(script)} on PATH")
     if script in WITH_NUMPY:

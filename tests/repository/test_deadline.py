@@ -4,6 +4,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.conftest import ROOT
 
 TESTS = """
@@ -22,6 +24,7 @@ def test_that_ignores_its_time_out():
 """
 
 
+@pytest.mark.real  # runs pytest, and waits for its timeout in real time
 def test_a_test_that_ignores_its_time_out_is_ended(tmp_path):
     (tmp_path / "test_hanging.py").write_text(TESTS)
     plugins = ["-p", "xdist.plugin", "-p", "pytest_timeout", "-p", "tests.support.deadline"]

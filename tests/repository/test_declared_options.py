@@ -17,6 +17,8 @@ def named_in(text: str) -> set[str]:
     where it can only be that of the option."""
     found = set()
     for option in DECLARED:
+        if option.flag not in text and option.name not in text:  # much faster than the patterns
+            continue
         patterns = [rf"{option.flag}(?![\w-])", rf"\bplace\.{option.name}\b",
                     rf"\bPlace\([^)]*\b{option.name}="]  # fmt: skip
         if "_" in option.name:

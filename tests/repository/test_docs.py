@@ -133,6 +133,7 @@ def test_every_command_of_the_documents_is_one(page: str, words: list[str]) -> N
             pytest.fail(f"{page}: {shlex.join(words)}: {e.message}")
 
 
+@pytest.mark.build
 def test_pages_are_made_of_the_documents_and_their_links_lead_somewhere(tmp_path: Path) -> None:
     """Also to headings."""
     command = [sys.executable, "-m", "sphinx", "-q", "-W", "--keep-going", DOCS, tmp_path]
@@ -199,12 +200,13 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
 
 def test_no_document_cites_what_a_reader_does_not_have() -> None:
     """Decisions and behaviours by number, and files beside the repository."""
-    cited = re.compile(r"\bD\d{1,2}\b|[Bb]ehaviours? \d|\bmemorydb\.md (\d|section)|checkers\.md")
+    cited = re.compile(r"D(?<!\wD)\d{1,2}\b|ehaviours? \d|memorydb\.md (\d|section)|checkers\.md")
     root = DOCS.parent
-    for folder in ("harness", "targets", "tests", "benchmarks", "docs"):
-        for path in [*root.glob(f"{folder}/**/*.py"), *root.glob(f"{folder}/**/*.?pp"),
-                     *root.glob(f"{folder}/**/*.md")]:  # fmt: skip
-            if path == Path(__file__).resolve():
-                continue
-            for number, line in enumerate(path.read_text().splitlines(), 1):
-                assert not cited.search(line), f"{path.relative_to(root)}:{number}: {line.strip()}"
+    found = [
+        f"{path.relative_to(root)}: {match[0]}"
+        for folder in ("harness", "targets", "tests", "benchmarks", "docs")
+        for path in (root / folder).rglob("*")
+        if path.suffix in (".py", ".cpp", ".hpp", ".md") and path != Path(__file__).resolve()
+        for match in cited.finditer(path.read_text())
+    ]
+    assert found == []

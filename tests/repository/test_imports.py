@@ -1,4 +1,4 @@
-"""Imports form no cycle. `lint-imports` checks the layers; their contracts are in pyproject.toml."""
+"""Imports form no cycle. `lint-imports` checks the layers, which pyproject.toml defines."""
 
 from __future__ import annotations
 

@@ -55,25 +55,22 @@ def test_the_wheel_contains_only_the_packages(built: Path) -> None:
 
 
 @pytest.mark.timeout(900)
-def test_the_wheel_works_in_a_fresh_virtual_environment(built: Path, tmp_path: Path) -> None:
-    (package,) = built.glob("*.whl")
-    venv = tmp_path / "venv"
-    subprocess.run([sys.executable, "-m", "venv", str(venv)], check=True)
-    install = [venv / "bin/pip", "install", "--quiet", str(package)]
-    done = subprocess.run(install, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr[-2000:]
+def test_the_wheel_works_in_a_fresh_virtual_environment(programs: Path, tmp_path: Path) -> None:
+    """`test_any_folder.py` also starts real servers from the wheel."""
+    run = ("run", "--target", "memorydb", "--nemesis", "partition", "--time-limit", "8")
     for arguments, verdict in (
-        (("run", "--target", "memorydb", "--nemesis", "partition", "--time-limit", "8"), "valid "),
+        ((*run, "--rate", "100", "--env", "simulated", "--seed", "1"), "valid "),
         (("check", "results/latest/history.jsonl", "--model", "cas-register"), "valid "),
     ):
         done = subprocess.run(
-            [venv / "bin/harness", *arguments], cwd=tmp_path, capture_output=True, text=True,
+            [programs / "harness", *arguments], cwd=tmp_path, capture_output=True, text=True,
             check=False,
         )  # fmt: skip
         assert done.returncode == 0, done.stdout + done.stderr
         assert done.stdout.startswith(verdict)
 
 
+@pytest.mark.soak  # a second build
 @pytest.mark.timeout(900)
 def test_without_a_compiler_the_sdist_says_what_to_install(built: Path, tmp_path: Path) -> None:
     (path,) = built.glob("*.tar.gz")

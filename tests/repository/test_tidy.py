@@ -12,7 +12,6 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import click
-import pytest
 
 from harness.cli.commands import COMMANDS, cli
 from harness.clients import DEFINITE_CODES
@@ -31,6 +30,9 @@ BANNED = {
     "random.seed": "a random stream that is passed in",
     "os.urandom": "a random stream that is passed in",
 }
+# A name bound at import would use the real clock in a simulated run. Only the progress line may.
+NOT_BOUND = ("time", "random", "uuid", "secrets")
+PROGRESS = "harness/cli/text.py"
 # The folders of results are named by the real time, also those of simulated runs, and what is told
 # of finished runs has it.
 MAY_KNOW_THE_TIME = {
@@ -42,45 +44,50 @@ MAY_KNOW_THE_TIME = {
 }
 
 
-def name(path: Path) -> str:
-    return str(path.relative_to(ROOT))
+def functions(node: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
+    """Yield all functions. Unlike `ast.walk` it skips expressions, which are most of the nodes."""
+    for block in ("body", "orelse", "handlers", "finalbody", "cases"):
+        for child in getattr(node, block, ()):
+            if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef):
+                yield child
+            yield from functions(child)
 
 
-def functions(path: Path) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            yield node
+def violations(name: str, text: str) -> Iterator[str]:
+    """Yield the violations of the rules for source files; `name` is the path in the repository."""
+    tree = ast.parse(text)
+    if not ast.get_docstring(tree):
+        yield f"{name}: a module begins with a docstring"
+    for function in functions(tree):
+        if function.end_lineno - function.lineno >= 70:
+            yield f"{name}: {function.name} is longer than 70 lines"
+    for word in ("TODO", "FIXME", "XXX", "HACK"):
+        if word in text and re.search(rf"\b{word}\b", text):
+            yield f"{name}: remove the {word}"
+    suspects = [*BANNED, *(f"from {module} " for module in NOT_BOUND)]
+    for node in ast.walk(tree) if any(each in text for each in suspects) else ():
+        if isinstance(node, ast.Call) and (call := ast.unparse(node.func)) in BANNED:
+            if call != "datetime.now" or name not in MAY_KNOW_THE_TIME:
+                yield f"{name}: {call}: use {BANNED[call]}"
+        elif isinstance(node, ast.ImportFrom) and node.module in NOT_BOUND and name != PROGRESS:
+            yield f"{name}: use `import {node.module}`"
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=name)
-def test_functions_stay_small_and_modules_have_docstrings(path: Path) -> None:
-    text = path.read_text()
-    assert ast.get_docstring(ast.parse(text)), "a module opens with what it is and why"
-    for f in functions(path):
-        assert (f.end_lineno or 0) - f.lineno < 70, f"{f.name} is too long"
-    assert not re.search(r"\b(TODO|FIXME|XXX|HACK)\b", text)
+def test_source_files_follow_the_rules() -> None:
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in SOURCES}
+    assert len(texts) > 200
+    assert [each for name, text in texts.items() for each in violations(name, text)] == []
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=name)
-def test_time_and_randomness_are_passed_in(path: Path) -> None:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Attribute):
-            continue
-        called = ast.unparse(node.func)
-        if called == "datetime.now" and name(path) in MAY_KNOW_THE_TIME:
-            continue
-        assert called not in BANNED, f"{path}:{node.lineno}: {called}: use {BANNED[called]}"
-
-
-@pytest.mark.parametrize("path", SOURCES, ids=name)
-def test_clocks_and_randomness_are_not_bound_at_import(path: Path) -> None:
-    """A name bound at import would still use the machine's clock in a simulated run. The progress
-    line wants just that."""
-    if name(path) == "harness/cli/text.py":
-        return
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.ImportFrom):
-            assert node.module not in ("time", "random", "uuid", "secrets"), f"{path}:{node.lineno}"
+def test_each_rule_for_source_files_reports_its_violation() -> None:
+    text = "from time import time\nos.urandom(1)  # TODO\ndef f():\n" + "    pass\n" * 70
+    assert sorted(violations("a.py", text)) == [
+        "a.py: a module begins with a docstring",
+        "a.py: f is longer than 70 lines",
+        "a.py: os.urandom: use a random stream that is passed in",
+        "a.py: remove the TODO",
+        "a.py: use `import time`",
+    ]
 
 
 def test_entry_points_are_those_of_the_project_file() -> None:
