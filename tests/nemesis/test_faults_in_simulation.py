@@ -150,7 +150,7 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     monkeypatch.setattr(segments.Segments, "remove", stay)
     monkeypatch.setattr(SimulatedDisk, "largest", oldest)
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
-                keys=0, options={"snapshots": "60"})  # fmt: skip
+                options={"snapshots": "60"})  # fmt: skip
     late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
     campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
     judged = campaign.judge(Run(tmp_path / "run"))

@@ -98,8 +98,9 @@ def test_a_lie_of_one_command_is_found(lie: str) -> None:
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
 @pytest.mark.parametrize("lie", LIES)
 def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
-    ops = world().run(operations(lying(lie), "redis 7.0", seed, 45_000))
-    assert unexplained(ops, "redis 7.0")
+    """Within a budget of 30 sessions, each with as many operations as a run of six seconds."""
+    sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(30))
+    assert any(unexplained(ops, "redis 7.0") for ops in sessions)
 
 
 @pytest.fixture(scope="module")

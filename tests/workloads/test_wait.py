@@ -19,7 +19,7 @@ from harness.workloads.write_ways import EXEC, WOKEN
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds
-from tests.support.scripted import operation, partition, simulate
+from tests.support.scripted import NODES, operation, partition, simulate
 
 
 @pytest.mark.parametrize("workload", ["wait", "sessions"])
@@ -60,11 +60,12 @@ def test_a_wait_that_forgets_a_write_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, write: Any, is_forgotten: Any,
     seed: int,
 ) -> None:  # fmt: skip
-    """A client waits for all replicas while one is partitioned, and then reads from that one."""
-    cut = partition("one", 0.3, 0.8, "n3", ["n1", "n2"])
-    script = [write, operation(0.4, 0, "read", [0, None], node="n3")]
+    """A client waits for all replicas while one is partitioned, and then reads from each node."""
+    cut = partition("one", 0.3, 0.8, "replica 1", ["primary", "replica 2"])
+    reads = [operation(at, 0, "read", [0, None], node=node) for at in (0.2, 0.4) for node in NODES]
+    script = [operation(0.1, 0, write.f, [0, 3]), write, *reads]  # the first reaches all replicas
     given = {"operations": script, "workload": workload, "time_limit_s": 1, "seed": seed}
-    assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is not False
+    assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is True
     monkeypatch.setattr(Execution, "settle", forgets(Execution.settle, is_forgotten))
     assert simulate(tmp_path, cut, **given).results.claims["waited"].valid is False
 
