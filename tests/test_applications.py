@@ -64,23 +64,27 @@ def is_there(pid: int) -> bool:
 
 
 @pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="looks at processes in /proc")
-@pytest.mark.parametrize("limit_s", [30.0, 1.0], ids=["by-itself", "at-the-end-of-the-time"])
-def test_an_application_ends_with_what_it_has_started(tmp_path: Path, limit_s: float) -> None:
-    made = program(tmp_path, "0.1" if limit_s > 10 else "60", REDIS_PASSWORD="2 passed")
+@pytest.mark.parametrize("exits", [True, False], ids=["by-itself", "cancelled"])
+def test_an_application_ends_with_what_it_has_started(tmp_path: Path, exits: bool) -> None:
+    made = program(tmp_path, "0" if exits else "60", REDIS_PASSWORD="2 passed")
 
     async def main() -> int | None:
+        running = asyncio.create_task(made.run())
+        if not exits:
+            while not made.said() and not running.done():
+                await asyncio.sleep(0.01)
+            running.cancel()
         try:
-            async with asyncio.timeout(limit_s):
-                return await made.run()
-        except TimeoutError:
+            return await running
+        except asyncio.CancelledError:
             return None
 
-    assert asyncio.run(main()) == (7 if limit_s > 10 else None)
+    assert asyncio.run(main()) == (7 if exits else None)
     said = made.said()
     assert said[0].startswith("started ")
-    assert limit_s < 10 or said[1] == "1 failed, (redacted)"
+    assert not exits or said[1] == "1 failed, (redacted)"
     child = int(said[0].split()[1])
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 60
     while is_there(child) and time.monotonic() < deadline:
         time.sleep(0.01)
     assert not is_there(child)
@@ -130,7 +134,10 @@ def test_a_password_is_hidden_in_all_its_forms(printed: str) -> None:
 PRINTS_IN_PARTS = """
 import os, sys, time
 secret = os.environ["REDIS_PASSWORD"]
-for part in ("begun\\nat ", secret[:3], secret[3:], "\\n", "x" * 500, secret, "\\n"):
+print("begun\\nat ", end="", flush=True)
+while not os.path.exists(sys.argv[1]):
+    time.sleep(0.01)
+for part in (secret[:3], secret[3:], "\\n", "x" * 500, secret, "\\n"):
     print(part, end="", flush=True)
     time.sleep(0.05)
 time.sleep(60)
@@ -146,12 +153,15 @@ def test_a_log_never_has_the_password_while_the_program_runs(tmp_path: Path) -> 
 
     async def main() -> set[str]:
         made = Program(
-            f"{sys.executable} {tmp_path / 'app.py'}", log, {"REDIS_PASSWORD": "s3cret"}, guard
-        )
+            f"{sys.executable} {tmp_path / 'app.py'} {tmp_path / 'seen'}", log,
+            {"REDIS_PASSWORD": "s3cret"}, guard,
+        )  # fmt: skip
         seen = set()
-        async with made.started(), asyncio.timeout(20):
+        async with made.started(), asyncio.timeout(60):
             while (text := log.read_text()).count("\n") < 3:
                 seen.add(text)
+                if text:
+                    (tmp_path / "seen").touch()
                 await asyncio.sleep(0.01)
         return seen
 
@@ -273,22 +283,19 @@ def test_options_that_contradict_each_other_are_refused(given) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.timeout(900)
+@pytest.mark.soak  # the tests of the documents run this example too, and check its verdict
 def test_the_tour_shows_which_orders_of_an_application_are_lost(tmp_path: Path) -> None:
     server("redis-7.0")
     tour = (Path(__file__).parents[1] / "docs" / "tour.md").read_text()
-    (program,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
+    ((program, commands),) = re.findall(r"```python\n(.*?)```.*?```sh\n(.*?)```", tour, re.DOTALL)
     (tmp_path / "orders.py").write_text(program)
-    for _ in range(5):  # nothing is lost if the first primary is elected again before it follows
-        done = subprocess.run(
-            [sys.executable, "-m", "harness", "run", "--target", "sentinel", "--nemesis",
-             "partition-primary", "--seed", "1", "--application", f"{sys.executable} orders.py"],
-            cwd=tmp_path, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        if done.returncode != 0:
-            break
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    done = subprocess.run(
+        ["sh", "-c", commands], cwd=tmp_path, env={**os.environ, "PATH": path},
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
     assert done.returncode == 1, done.stdout + done.stderr
-    (gone,) = re.findall(r"(\d+) of 5000 confirmed orders are gone", done.stdout)
+    (gone,) = re.findall(r"(\d+) of \d+ confirmed orders are gone", done.stdout)
     told = [int(count) for count in re.findall(r"  lost      (\d+) order:\*: ack", done.stdout)]
     # Those that were lost after the application had looked for them are told, too: that may be all.
     assert told, done.stdout

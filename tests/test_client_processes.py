@@ -17,11 +17,14 @@ import pytest
 
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.files import read_history
+from harness.history.record import PlannedFault
 from harness.running import client_processes
 from harness.running.assembly import assemble
 from harness.running.client_processes import KEYS_APART
 from harness.spec import Spec
 from tests.environments.conftest import harness
+from tests.support.exploration import soak
+from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 from tests.support.leftovers import differences, snapshot
 
 THREE = ("--client-processes", "3", "--concurrency", "16", "--seed", "1")
@@ -33,10 +36,11 @@ def of_clients(folder: Path) -> list:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in WORKLOADS])
 def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str) -> None:
-    ran = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--nemesis", "failover",
-                  "--time-limit", "5", "--interval", "2", *THREE)  # fmt: skip
+    plan = plan_file(tmp_path, PlannedFault(at_s=2, fault="failover", until_s=3))
+    ran = harness(tmp_path, "--target", "memorydb", "--workload", workload, "--plan", plan,
+                  "--time-limit", "5", *THREE)  # fmt: skip
     assert ran.code == 0, ran.out + ran.err
     operations = of_clients(ran.folder)
     assert {op.process % 16 for op in operations} == set(range(16))
@@ -47,11 +51,16 @@ def test_the_reference_is_valid_through_a_failover(tmp_path: Path, workload: str
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("target", "faults"), [("redis", "partition,failover"), ("cluster", "partition-primary")]
+    ("target", "faults", "seconds"),
+    [
+        ("redis", LOSSY_FAILOVER.faults, "4"),
+        soak("cluster", [PlannedFault(at_s=1, fault="partition-primary", until_s=9)], "11"),
+    ],
+    ids=["redis", "cluster"],
 )
-def test_lost_writes_are_found(tmp_path: Path, target: str, faults: str) -> None:
-    ran = harness(tmp_path, "--target", target, "--workload", "set", "--nemesis", faults,
-                  "--time-limit", "15", *THREE)  # fmt: skip
+def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str) -> None:
+    ran = harness(tmp_path, "--target", target, "--workload", "set", "--time-limit", seconds,
+                  "--plan", plan_file(tmp_path, *faults), *THREE)  # fmt: skip
     assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["set"]["valid"] is False, ran.out + ran.err
 

@@ -13,6 +13,7 @@ import pytest
 from harness import Plan, Run, Spec, campaign
 from harness.cli import run_command
 from harness.history.events import FaultBegan, FaultEnded
+from harness.history.record import PlannedFault
 from harness.report.data import document
 from harness.running.assembly import assemble
 from harness.running.events import PhaseBegan
@@ -23,6 +24,8 @@ from tests.extensions.plain_text import plain_text
 from tests.extensions.search import fails, smaller
 from tests.extensions.second_look import PHASES
 from tests.extensions.two_shards import halves
+from tests.support.exploration import soak
+from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 
 ENVIRONMENT = "tests.extensions.environment:InProcess"
 FAULT = "tests.extensions.reset:Reset"
@@ -34,6 +37,7 @@ def command(results: Path, *words: str) -> int:
 
 
 # Servers are written to be killed: when their tasks are cancelled, they close nothing.
+@pytest.mark.real
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_users_environment(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -48,6 +52,7 @@ def test_a_users_environment(tmp_path: Path, capsys: pytest.CaptureFixture[str])
     gc.collect()  # otherwise the servers' warnings appear in the next test
 
 
+@pytest.mark.real
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_an_environment_has_options_of_its_own(tmp_path: Path, capsys) -> None:
@@ -117,20 +122,18 @@ def test_a_phase_of_ones_own(tmp_path: Path) -> None:
 
 
 def test_a_search_removes_faults_from_a_failing_plan(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload="wait", seed=1,
-                nemesis="partition,failover", time_limit_s=15.0, rate=100.0)  # fmt: skip
-    plan = assemble(spec, tmp_path).plan
-    assert fails(spec, plan, tmp_path)
-    least = smaller(spec, plan, tmp_path)
-    assert 0 < len(least.faults) < len(plan.faults)
-    assert [fault for fault in plan.faults if fault in least.faults] == list(least.faults)
-    assert fails(spec, least, tmp_path)
-    assert not fails(spec, Plan(), tmp_path)
+    harmless = PlannedFault(at_s=0.1, fault="pause", until_s=0.3, arguments={"victim": "replica 1"})
+    plan = Plan(faults=(harmless, *LOSSY_FAILOVER.faults))
+    assert fails(SIMULATED, plan, tmp_path)
+    least = smaller(SIMULATED, plan, tmp_path)
+    assert least.faults in (plan.faults[1:], plan.faults[2:]), "a failover alone may lose writes"
+    assert fails(SIMULATED, least, tmp_path)
+    assert not fails(SIMULATED, Plan(), tmp_path)
 
 
 def test_a_report_as_plain_text(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    words = ("--env", "simulated", "--workload", "wait", "--nemesis", "partition,failover",
-             "--seed", "1", "--time-limit", "15")  # fmt: skip
+    words = ("--env", "simulated", "--workload", "wait", "--seed", "1", "--time-limit", "4",
+             "--plan", plan_file(tmp_path, *LOSSY_FAILOVER.faults))  # fmt: skip
     assert command(tmp_path, *words) == 1
     capsys.readouterr()
     judged = campaign.judge(Run(tmp_path / "latest"))
@@ -197,21 +200,22 @@ def test_partitions_of_two_shards_name_the_roles_of_each(tmp_path: Path) -> None
 def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     """No write is lost while replicas are paused; each server answers for its own slots only."""
     server("redis-7.0")
+    pause = PlannedFault(at_s=0.5, fault="pause", until_s=2, arguments={"victim": "n2"})
     code = run_command(
         ["run", "--target", "tests.extensions.two_shards:TwoServers", "--nodes", "4",
-         "--workload", "set", "--nemesis", "pause", "--time-limit", "8", "--rate", "200",
-         "--results", str(tmp_path)]
+         "--workload", "set", "--plan", plan_file(tmp_path, pause), "--time-limit", "8",
+         "--rate", "200", "--results", str(tmp_path)]
     )  # fmt: skip
     assert code == 0
     assert nodes_by_shard(Run(tmp_path / "latest")) == {"s1": {"n1"}, "s2": {"n3"}}
 
 
-@pytest.mark.parametrize("nemesis", ["kill", "pause", "partition-client,pause-lease"])
+@pytest.mark.parametrize("nemesis", ["kill", soak("pause"), soak("partition-client,pause-lease")])
 def test_the_reference_on_another_log(tmp_path: Path, nemesis: str) -> None:
     """With another implementation of the log's interface, nodes fail over and the audit passes."""
     words = ("run", "--target", "tests.extensions.memory_log:MemoryLogDB", "--env", "simulated",
              "--option", "snapshots=0", "--workload", "register", "--nemesis", nemesis,
-             "--seed", "4", "--time-limit", "20", "--rate", "200",
+             "--seed", "4", "--time-limit", "10", "--rate", "50", "--keys", "20",
              "--results", str(tmp_path))  # fmt: skip
     assert run_command(list(words)) == 0
     run = Run((tmp_path / "latest").resolve())
@@ -229,10 +233,11 @@ def test_the_reference_with_an_engine_in_another_process(
     """A shard whose nodes execute commands in a redis-server fails over and is linearizable."""
     server("redis-7.0")
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).resolve().parents[1]))
+    kill = PlannedFault(at_s=1, fault="kill", until_s=4, arguments={"victim": "primary"})
     code = run_command(
         ["run", "--target", "tests.extensions.remote_engine:RemoteEngineDB",
          "--workload", "tests.extensions.remote_engine:GetAndSet", "--option", "snapshots=0",
-         "--nemesis", "kill,partition-log", "--time-limit", "15", "--rate", "200",
+         "--plan", plan_file(nothing_left, kill), "--time-limit", "6", "--rate", "100",
          "--results", str(nothing_left)]
     )  # fmt: skip
     judged = campaign.judge(Run(nothing_left / "latest"))

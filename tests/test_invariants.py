@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shlex
+import signal
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from harness.history.events import Ended, InvariantBroken
 from harness.host import Host
 from harness.hunt.replay import replay
 from harness.results import Run
+from harness.running.events import PhaseBegan
 from targets.memorydb_py.invariants import Broken
 from targets.replicated.vanilla import Redis
 from tests.conftest import server
@@ -46,7 +49,8 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
 
 
 def simulated(folder: Path, **given) -> campaign.Judged:
-    spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=8, **given)
+    spec = Spec(target="memorydb", environment="simulated", workload="set", seed=1, rate=50,
+                time_limit_s=3, **given)  # fmt: skip
     campaign.run(spec, Run(folder))
     return campaign.judge(Run(folder))
 
@@ -93,23 +97,31 @@ def test_an_unbroken_run_says_so(tmp_path: Path) -> None:
 
 
 class Checking(Redis):
-    """A real server whose last replica ends after two seconds."""
+    """A real server whose last replica logs a broken invariant when it is killed."""
 
     broken_invariant = "invariant: "
+    pid_file = Path()
 
     def spec(self, node: str) -> ProcessSpec:
         made = super().spec(node)
         if node != self.env.nodes[-1]:
             return made
-        command = f"timeout -s KILL 2 {shlex.join(map(str, made.argv))}; echo 'invariant: {RULE}'"
-        return replace(made, argv=["sh", "-c", f"{command}; exit 1"])
+        command = shlex.join(map(str, [*made.argv, "--pidfile", self.pid_file]))
+        return replace(made, argv=["sh", "-c", f"{command}; echo 'invariant: {RULE}'; exit 1"])
 
 
-def test_a_run_on_real_processes_goes_on(tmp_path: Path) -> None:
+@pytest.mark.real
+def test_a_run_on_real_processes_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def kill_when_clients_start(event: object) -> None:
+        if isinstance(event, PhaseBegan) and event.phase == "drive":
+            os.kill(int(Checking.pid_file.read_text()), signal.SIGKILL)
+
+    monkeypatch.setattr(Checking, "pid_file", tmp_path / "n3.pid")
     kind = f"{__name__}:{Checking.__name__}"
     binary = str(server("redis-7.0", "redis-6.2"))
     folder = Run(tmp_path / "run")
-    results = campaign.run(Spec(target=kind, binary=binary, time_limit_s=3), folder)
+    spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)
+    results = campaign.run(spec, folder, listeners=[kill_when_clients_start])
     assert results.valid is False
     assert results.why.startswith(f"invariants: 1 invariant was broken: n3: {RULE}")
     assert campaign.judge(folder).recorded.final_index is not None

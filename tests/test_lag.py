@@ -10,6 +10,7 @@ import pytest
 from harness.campaign import execute
 from harness.history import read_history
 from harness.history.events import FaultBegan, LagSeen
+from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.results import plan_run
 from harness.spec import Spec
@@ -32,11 +33,16 @@ def test_replicas_that_are_cut_off_fall_behind(
 ) -> None:
     binary = str(server("redis-7.0")) if target == "redis" else None
     spec = Spec(
-        target=target, environment=environment, workload="set", nemesis="partition-one",
-        time_limit_s=5, seed=5, rate=200, binary=binary,
+        target=target, environment=environment, workload="set", time_limit_s=3, seed=1, rate=200,
+        binary=binary,
     )  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
-    execute(spec, run)
+    grudge = {"replica 1": ["primary", "replica 2"], "primary": ["replica 1"],
+              "replica 2": ["replica 1"]}  # fmt: skip
+    isolate = PlannedFault(
+        at_s=0.5, fault="partition", arguments={"kind": "one", "grudge": grudge}, until_s=2.5
+    )
+    execute(spec, run, plan=Plan(faults=(isolate,)))
     events = Recorded(read_history(run.history)[0]).events
     seen = [event.what for event in events.of(LagSeen)]
     assert {each.unit for each in seen} == {UNITS[target]}

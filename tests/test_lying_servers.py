@@ -12,10 +12,11 @@ import pytest
 
 from harness import campaign
 from harness.campaign import execute
-from harness.history.record import Results
+from harness.history.record import Plan, PlannedOperation, Results
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.extensions import lying, lying_engine
+from tests.support.exploration import seeds, soak
 
 WRITING = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
            "list-append", "bank", "replica-reads")  # fmt: skip
@@ -61,21 +62,43 @@ LIES: dict[type[lying.LyingNode], dict[str, set[str]]] = {
     lying.LosesAReplica: {w: {"copies"} for w in ("set", "counter", "lock", "ttl",
                                                   "replica-reads")},
 }  # fmt: skip
-CASES = [(kind, workload) for kind, broken in LIES.items() for workload in broken]
+# One workload for each faulty server, and every workload at least once. All pairs run nightly.
+SAMPLE = {
+    lying.StoresNothing: "set", lying.DropsWrites: "wait", lying.AnswersFromACopy: "rw-register",
+    lying.ExecutesTwice: "bank", lying.ForgetsTimesToLive: "ttl", lying.ExpiresEarly: "lock",
+    lying.ReordersQueues: "queue", lying.SwapsReplies: "counter", lying.CutsLongValues: "set",
+    lying.CutsAtNul: "list-append", lying.ForgetsOldKeys: "register",
+    lying.DivergesAReplica: "counter", lying.LosesAReplica: "replica-reads",
+}  # fmt: skip
+# These servers are correct for their first 300 commands, so they need a longer run.
+LATE = (lying.DropsWrites, lying.LosesAReplica)
+CASES = [
+    *((kind, workload, 4 if kind in LATE else 2) for kind, workload in SAMPLE.items()),
+    *(soak(kind, workload, 5) for kind, broken in LIES.items() for workload in broken),
+]
 
 
-def judged(folder: Path, target: str, workload: str, seed: int = 1) -> Results:
-    spec = Spec(target=target, environment="simulated", workload=workload, time_limit_s=5.0,
+def judged(
+    folder: Path,
+    target: str,
+    workload: str,
+    seconds: float = 5,
+    *,
+    seed: int = 1,
+    plan: Plan | None = None,
+) -> Results:
+    spec = Spec(target=target, environment="simulated", workload=workload, time_limit_s=seconds,
                 rate=200, seed=seed)  # fmt: skip
     made = plan_run(folder / "results", spec.directory_name)
-    execute(spec, made)
+    execute(spec, made, plan=plan)
     return campaign.judge(made).results
 
 
-@pytest.mark.parametrize(("kind", "workload"), CASES,
-                         ids=[f"{kind.__name__}-{w}" for kind, w in CASES])  # fmt: skip
-def test_a_lie_is_never_valid(tmp_path: Path, kind: type[lying.LyingNode], workload: str) -> None:
-    results = judged(tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload)
+@pytest.mark.parametrize(("kind", "workload", "seconds"), CASES)
+def test_a_lie_is_never_valid(
+    tmp_path: Path, kind: type[lying.LyingNode], workload: str, seconds: float
+) -> None:
+    results = judged(tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload, seconds)
     assert results.valid is not True, results.claims
     claims = LIES[kind][workload]
     if claims:
@@ -83,27 +106,40 @@ def test_a_lie_is_never_valid(tmp_path: Path, kind: type[lying.LyingNode], workl
         assert claims & invalid, {name: claim.why for name, claim in results.claims.items()}
 
 
-@pytest.mark.parametrize("workload", WRITING)
+@pytest.mark.parametrize("workload", [w if w == "lock" else soak(w) for w in WRITING])
 def test_the_same_model_without_a_lie_is_valid(tmp_path: Path, workload: str) -> None:
     results = judged(tmp_path, "tests.extensions.lying:Lying", workload)
     assert results.valid is True, results.why
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    ("kind", "claim"),
-    [(lying_engine.DropsWrites, "linearizable"), (lying_engine.ForgetsTimesToLive, "linearizable"),
-     (lying_engine.Miscounts, "linearizable"),
-     (lying_engine.Intersects, "linearizable"), (lying_engine.Diverges, "copies")],
-    ids=lambda v: getattr(v, "__name__", v),
+    ("kind", "claim", "seconds"),
+    [(lying_engine.Diverges, "copies", 1), soak(lying_engine.DropsWrites, "linearizable", 8),
+     soak(lying_engine.ForgetsTimesToLive, "linearizable", 8),
+     soak(lying_engine.Miscounts, "linearizable", 8)],
 )  # fmt: skip
 def test_arbitrary_commands_find_an_engine_that_lies(
-    tmp_path: Path, kind: type[lying_engine.LyingEngine], claim: str
+    tmp_path: Path, kind: type[lying_engine.LyingEngine], claim: str, seconds: float, seed: int
 ) -> None:
     target = f"tests.extensions.lying_engine:Target{kind.__name__}"
-    runs = (judged(tmp_path, target, "commands", seed) for seed in range(3))
-    assert any(run.claims[claim].valid is False and run.valid is False for run in runs)
+    run = judged(tmp_path, target, "commands", seconds, seed=seed)
+    assert (run.valid, run.claims[claim].valid) == (False, False), run.why
 
 
+def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
+    """A short run seldom intersects sets with a common element, so the commands are scripted."""
+    plan = Plan(operations=(
+        PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SADD", "h:{0}0", "a"], None]]),
+        PlannedOperation(at_s=0, client=0, f="read", value=[0, [["SINTER", "h:{0}0"], None]]),
+    ))  # fmt: skip
+    for engine, violated in (("LyingEngine", False), ("Intersects", True)):
+        target = f"tests.extensions.lying_engine:Target{engine}"
+        claim = judged(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
+        assert (claim.valid is False) == violated, claim.why
+
+
+@pytest.mark.soak
 def test_arbitrary_commands_find_nothing_in_the_same_engine_without_a_lie(tmp_path: Path) -> None:
     results = judged(tmp_path, "tests.extensions.lying_engine:TargetLyingEngine", "commands")
     assert results.valid is True, results.why

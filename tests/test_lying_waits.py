@@ -11,11 +11,15 @@ from harness import campaign
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.extensions.lying_waits import LIES
+from tests.support.exploration import soak
 
 OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 
+# One bug for each property that test_lying_servers.py does not cover. The others run nightly.
+SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas forget")
 
-@pytest.mark.parametrize("name", LIES)
+
+@pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in LIES])
 def test_a_lie_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     told = LIES[name]
     spec = Spec(

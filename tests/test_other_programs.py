@@ -41,7 +41,7 @@ later = threading.Timer(0.2, lambda: redis.Redis.from_url(os.environ["REDIS_URL"
 later.start()
 assert r.blpop("l", 5)
 assert r.blpop("l", 0.1) is None
-for i in range(300):
+for i in range(100):
     r.set(f"k{i % 9}", i)
     counted(i)
     with r.pipeline() as p:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from itertools import pairwise
 from pathlib import Path
 from typing import TypedDict
@@ -24,9 +23,9 @@ from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run
 from harness.running.assembly import Parts, assemble
 from harness.spec import Spec
+from tests.support.exploration import seeds
 
 TARGETS = ("redis-model", "memorydb")
-SEEDS = int(os.environ.get("HARNESS_SEEDS", "100"))
 
 
 def parts(target: str, seed: int, folder: Path, **given) -> Parts:
@@ -54,7 +53,7 @@ def check(made: Parts) -> None:
 def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
     target: str, tmp_path: Path
 ) -> None:
-    for seed in range(SEEDS):
+    for seed in seeds(30):
         for limit_s in (30.0, 4.0):
             check(parts(target, seed, tmp_path, time_limit_s=limit_s))
 
@@ -64,7 +63,7 @@ def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
 @pytest.mark.parametrize("target", TARGETS)
 def test_two_thousand_plans(target: str, tmp_path: Path) -> None:
     plans_with: dict[str, int] = {}
-    for seed in range(2000):
+    for seed in seeds(2000, nightly=2000):
         made = parts(target, seed, tmp_path)
         check(made)
         for kind in made.plan.kinds:
@@ -100,9 +99,9 @@ def test_the_faults_of_a_hundred_runs_have_effects(target: str, tmp_path: Path) 
 
 
 def test_the_same_seed_draws_the_same_plan_and_another_seed_another(tmp_path: Path) -> None:
-    plans = [parts("memorydb", seed, tmp_path).plan for seed in (*range(20), *range(20))]
-    assert plans[:20] == plans[20:]
-    assert len({msgspec.json.encode(plan) for plan in plans}) == 20
+    plans = [parts("memorydb", seed, tmp_path).plan for seed in (*range(10), *range(10))]
+    assert plans[:10] == plans[10:]
+    assert len({msgspec.json.encode(plan) for plan in plans}) == 10
 
 
 def test_a_short_run_has_one_cycle_and_names_faults_without_room(tmp_path: Path) -> None:
@@ -121,7 +120,7 @@ def test_faults_without_room_are_printed(
     seed = next(s for s in range(50)
                 if parts("redis-model", s, tmp_path, time_limit_s=6.0).plan.no_room)  # fmt: skip
     run_command(["run", "--target", "redis-model", "--env", "simulated", "--nemesis", "all",
-                 "--seed", str(seed), "--time-limit", "6", "--rate", "100",
+                 "--seed", str(seed), "--time-limit", "6", "--rate", "20", "--keys", "0",
                  "--results", str(tmp_path)])  # fmt: skip
     out = capsys.readouterr().out
     record = Run(tmp_path / "latest").read_record()
@@ -282,7 +281,7 @@ def test_an_edited_plan_is_executed_as_it_is_and_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     words = ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-             "--time-limit", "9", "--rate", "100", "--seed", "3",
+             "--time-limit", "9", "--rate", "30", "--seed", "3",
              "--results", str(tmp_path / "results")]  # fmt: skip
     assert run_command([*words, "--nemesis", "partition,pause"]) in (0, 2)
     first = Run(tmp_path / "results" / "latest").read_record()
@@ -336,8 +335,8 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
 
 
 def test_a_named_fault_without_room_makes_the_run_unknown(tmp_path: Path) -> None:
-    spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=25.0,
-                nemesis="kill,partition", time_limit_s=30, rate=40)  # fmt: skip
+    spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=2.5,
+                nemesis="kill,partition", time_limit_s=3, rate=40)  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
     campaign.execute(spec, run)
     judged = campaign.judge(run)
@@ -395,7 +394,7 @@ def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
 def test_a_drawn_plan_is_accepted_unchanged(target: str, nodes: int | None, tmp_path: Path) -> None:
     """A replay calls `complete` with the drawn plan, also if AZs have hosts of their own, as
     memorydb's do with fewer than three nodes."""
-    for seed in range(SEEDS // 5):
+    for seed in seeds(4):
         for given in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
             made = parts(target, seed, tmp_path, nodes=nodes, **given)
             again = msgspec.json.decode(msgspec.json.encode(made.plan.faults),

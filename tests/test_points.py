@@ -37,7 +37,10 @@ def test_every_point_is_a_constant_text() -> None:
     """One that is made of values would be another point in every run."""
     found = 0
     for path in sorted([*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]):
-        for node in ast.walk(ast.parse(path.read_text())):
+        text = path.read_text()
+        if "sometimes(" not in text:
+            continue
+        for node in ast.walk(ast.parse(text)):
             if isinstance(node, ast.Call) and getattr(node.func, "id", None) == "sometimes":
                 (what,) = node.args
                 assert isinstance(what, ast.Constant), f"{path}:{node.lineno}"

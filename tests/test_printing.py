@@ -14,7 +14,7 @@ import unicodedata
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.printing import Styled, as_line, as_shown, command_line, echo_data
@@ -29,7 +29,6 @@ TEXTS = st.lists(st.sampled_from(PIECES) | st.characters(), max_size=8).map("".j
 
 
 @given(st.lists(st.builds(Styled, TEXTS, st.sampled_from([None, "red"])) | TEXTS, max_size=3))
-@settings(deadline=None, max_examples=150)
 def test_a_line_holds_nothing_that_is_obeyed(parts: list[str | Styled]) -> None:
     line = CODES.sub("", as_line(*parts))
     assert len(line.splitlines()) <= 1
@@ -102,9 +101,12 @@ def test_commands_print_by_echo_alone() -> None:
                 "harness/environments/delay_line.py"}  # fmt: skip
     others = {"harness/cli/text.py"}  # the progress line, and the stream itself
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
+        text = path.read_text()
         if str(path.relative_to(ROOT)) in talk | others:
             continue
-        for node in ast.walk(ast.parse(path.read_text())):
+        if not any(f"{name}(" in text for name in PRINTING):
+            continue
+        for node in ast.walk(ast.parse(text)):
             called = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
             assert called not in PRINTING, f"{path}:{node.lineno}"
 
@@ -163,6 +165,7 @@ def test_the_progress_line_is_text_in_one_row(tmp_path: Path) -> None:
     assert r"by a \x1b[8mserver\n::error::" in written
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("env", [{}, {"NO_COLOR": "1"}])
 def test_the_progress_line_is_erased_with_colours_and_without(tmp_path: Path, env) -> None:
     words = "run --target redis-model --env simulated --time-limit 1 --seed 1 --results ."

@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.exploration import soak
+
 SAMPLE = Path(__file__).with_name("extensions") / "sample_tests.py"
 
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("options", [[], ["-n", "2"]], ids=["alone", "xdist"])
+@pytest.mark.parametrize("options", [soak([]), ["-n", "2"]], ids=["alone", "xdist"])
 def test_the_plugin_in_a_sample_project(tmp_path: Path, options: list[str]) -> None:
     shutil.copy(SAMPLE, tmp_path / "test_database.py")
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = --strict-markers\n")

@@ -22,6 +22,7 @@ from harness.hunt.replay import first_difference, replay
 from harness.results import Run, find_run
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
+from tests.support.exploration import seeds
 
 SCRIPT = Path(__file__).parent / "support" / "simulated_run.py"
 
@@ -30,8 +31,10 @@ def spec(seed: int, **given) -> Spec:
     """A run of two seconds with all that a seed can draw."""
     given.setdefault("nemesis", "all")
     given.setdefault("workload", ["register", "wait", "replica-reads", "set", "counter"][seed % 5])
+    if given["workload"] == "register":
+        given["keys"] = 20
     return Spec(
-        target="redis-model", environment="simulated", seed=seed, time_limit_s=2, rate=300, **given
+        target="redis-model", environment="simulated", seed=seed, time_limit_s=2, rate=100, **given
     )
 
 
@@ -52,7 +55,8 @@ def here(tmp_path: Path, of: Spec) -> dict:
     return hashes
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.real
+@pytest.mark.parametrize("seed", seeds(2))
 def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
     first = here(tmp_path, spec(seed))
     assert first["events"] > 500
@@ -60,19 +64,16 @@ def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
     assert in_a_fresh_process(tmp_path, spec(seed), "no-hiredis") == first
 
 
-def test_seeds_give_different_runs(tmp_path: Path) -> None:
-    assert len({here(tmp_path, spec(seed))["trace"] for seed in range(5)}) == 5
-
-
-@pytest.mark.parametrize("seed", range(5, 10))
-def test_one_process_gives_the_same_run_twice(tmp_path: Path, seed: int) -> None:
-    assert here(tmp_path, spec(seed)) == here(tmp_path, spec(seed))
+def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_path: Path) -> None:
+    runs = [here(tmp_path, spec(seed)) for seed in seeds(5)]
+    assert [here(tmp_path, spec(seed)) for seed in seeds(5)] == runs
+    assert len({run["trace"] for run in runs}) == len(runs)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 def test_many_seeds_twice(tmp_path: Path) -> None:
-    for seed in range(200):
+    for seed in seeds(200, nightly=50):
         assert here(tmp_path, spec(seed)) == in_a_fresh_process(tmp_path, spec(seed)), seed
 
 
@@ -87,12 +88,13 @@ def test_one_seed_in_many_processes(tmp_path: Path) -> None:
     assert len(seen) == 1
 
 
+@pytest.mark.soak
 def test_other_pythons_give_the_same_run(tmp_path: Path) -> None:
     """HARNESS_PYTHONS lists the paths of interpreters that have this project installed."""
     others = os.environ.get("HARNESS_PYTHONS", "").split(os.pathsep)
     if others == [""]:
         pytest.skip("HARNESS_PYTHONS names no other Python")
-    for seed in range(5):
+    for seed in seeds(5, nightly=5):
         first = here(tmp_path, spec(seed))
         for python in others:
             assert in_a_fresh_process(tmp_path, spec(seed), python=python) == first
@@ -101,7 +103,7 @@ def test_other_pythons_give_the_same_run(tmp_path: Path) -> None:
 def run_by_command(tmp_path: Path, *options: str) -> Path:
     code = run_command(
         ["run", "--target", "redis-model", "--env", "simulated", "--workload", "set",
-         "--nemesis", "partition", "--time-limit", "2", "--rate", "200", "--seed", "7",
+         "--nemesis", "partition", "--time-limit", "2", "--rate", "50", "--seed", "7",
          "--results", str(tmp_path / "results"), *options]
     )  # fmt: skip
     assert code in (0, 2)
@@ -137,13 +139,14 @@ class Planted(RedisModel):
         return connection
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("trace", [(), ("--trace",)], ids=["without a trace", "with a trace"])
 def test_replay_finds_a_planted_source_of_randomness(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], trace: tuple[str, ...]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: tuple[str, ...]
 ) -> None:
     """Of two runs in other processes, at least one had another order of the set."""
     given = spec(7, workload="set", nemesis="none")
-    planted = msgspec.structs.replace(given, target="tests.test_replays:Planted")
+    planted = msgspec.structs.replace(given, target="tests.test_replays:Planted", rate=300)
     script = (
         "import sys, msgspec; sys.path.insert(0, sys.argv[1]); from pathlib import Path; "
         "from harness.results import Run; from harness.campaign import execute; "
@@ -159,11 +162,8 @@ def test_replay_finds_a_planted_source_of_randomness(
              str(folder / hashseed)],
             env={**os.environ, "PYTHONHASHSEED": hashseed}, check=True,
         )  # fmt: skip
-    os.environ["PYTHONPATH"] = str(Path(__file__).parents[1])
-    try:
-        codes = [run_command(["replay", str(folder / n)]) for n in ("1", "2")]
-    finally:
-        del os.environ["PYTHONPATH"]
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
+    codes = [run_command(["replay", str(folder / n)]) for n in ("1", "2")]
     assert 1 in codes
     out = capsys.readouterr().out
     assert "different" in out
@@ -217,7 +217,7 @@ def test_a_run_that_ended_in_a_livelock_replays(
 ) -> None:
     run = Run(tmp_path / "run")
     of = Spec(target="tests.test_replays:Hangs", environment="simulated", nemesis="kill",
-              time_limit_s=12, rate=20)  # fmt: skip
+              time_limit_s=12, rate=20, workload="set", nodes=1)  # fmt: skip
     with pytest.raises(EnvironmentFailed, match="nothing reached the harness"):
         execute(of, run)
     assert run_command(["replay", str(run.path)]) == 0
@@ -251,13 +251,13 @@ def test_an_interrupted_run_can_not_be_replayed(tmp_path: Path) -> None:
         replay(run)
 
 
-@pytest.mark.parametrize("content", ["[]", "{}", '{"history": 1}', "nonsense"])
-def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys, content: str) -> None:
+def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
     run = run_by_command(tmp_path)
-    (run / "hashes.json").write_text(content)
-    capsys.readouterr()
-    assert run_command(["replay", str(run)]) == 254
-    assert capsys.readouterr().err.count("\n") == 1
+    for content in ("[]", "{}", '{"history": 1}', "nonsense"):
+        (run / "hashes.json").write_text(content)
+        capsys.readouterr()
+        assert run_command(["replay", str(run)]) == 254, content
+        assert capsys.readouterr().err.count("\n") == 1, content
 
 
 def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:

@@ -30,7 +30,9 @@ from harness.spec import Spec
 from harness.targets import TargetOptions
 from targets.replicated.vanilla import Redis
 from tests.conftest import server
+from tests.support.exploration import soak
 from tests.support.external_servers import certificate
+from tests.support.fault_plans import LOSSY_FAILOVER
 
 pytestmark = pytest.mark.real
 
@@ -45,7 +47,17 @@ def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Ru
     return campaign.judge(made).results, made
 
 
-@pytest.mark.parametrize("workload", ["register", "wait", "replica-reads", "set", "counter"])
+SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")
+# The server on which `make test-all` runs each workload. The other pairs run nightly.
+SAMPLE = {"register": "redis-7.0", "wait": "valkey-9.1", "replica-reads": "valkey-9.1",
+          "set": "valkey-9.1", "counter": "redis-7.0"}  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("workload", "any_server"),
+    [(w, s) if SAMPLE[w] == s else soak(w, s) for w in SAMPLE for s in SERVERS],
+    indirect=["any_server"],
+)
 def test_without_faults_every_workload_is_valid(
     nothing_left: Path, any_server: Path, workload: str
 ) -> None:
@@ -58,7 +70,7 @@ def test_without_faults_every_workload_is_valid(
 def test_wait_with_partition_and_failover_finds_the_anomaly(
     nothing_left: Path, any_server: Path
 ) -> None:
-    results, _ = run(nothing_left, workload="wait", nemesis="partition,failover", time_limit_s=12,
+    results, _ = run(nothing_left, workload="wait", plan=LOSSY_FAILOVER, time_limit_s=4,
                      binary=str(any_server))  # fmt: skip
     assert results.valid is False, results.why
     assert results.exit_code == 1
@@ -69,7 +81,7 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(
 
 
 def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server: Path) -> None:
-    results, _ = run(nothing_left, workload="set", nemesis="partition,failover", time_limit_s=12)
+    results, _ = run(nothing_left, workload="set", plan=LOSSY_FAILOVER, time_limit_s=3)
     evidence = results.claims["set"].evidence
     assert results.valid is False
     assert 0 < evidence["lost"] < evidence["acknowledged"]
@@ -78,8 +90,8 @@ def test_lost_writes_of_a_failover_are_counted(nothing_left: Path, redis_server:
 
 
 def test_replica_reads_keep_their_claims_apart(nothing_left: Path, redis_server: Path) -> None:
-    results, _ = run(nothing_left, workload="replica-reads", nemesis="partition-primary",
-                     time_limit_s=8)  # fmt: skip
+    partition = Plan(faults=LOSSY_FAILOVER.faults[:1])
+    results, _ = run(nothing_left, workload="replica-reads", plan=partition, time_limit_s=3)
     assert results.valid is True, results.why
     assert results.claims["linearizable"].valid is True
     assert results.claims["converged"].valid is True
@@ -89,8 +101,13 @@ def test_replica_reads_keep_their_claims_apart(nothing_left: Path, redis_server:
 
 
 def test_values_read_and_then_lost_are_reported(nothing_left: Path, redis_server: Path) -> None:
-    results, _ = run(nothing_left, workload="replica-reads", nemesis="partition,failover",
-                     time_limit_s=15, seed=2)  # fmt: skip
+    # n2 keeps following the primary, so it serves values that n3 lacks when it is promoted.
+    isolate = {"kind": "one", "grudge": {"n3": ["n1", "n2"], "n1": ["n3"], "n2": ["n3"]}}
+    plan = Plan(faults=(
+        PlannedFault(at_s=0.5, fault="partition", arguments=isolate, until_s=2.5),
+        PlannedFault(at_s=1.5, fault="failover", arguments={"to": "n3"}, until_s=2.5),
+    ))  # fmt: skip
+    results, _ = run(nothing_left, workload="replica-reads", plan=plan, time_limit_s=4)
     gone = results.claims["seen-then-gone"]
     assert gone.evidence["gone"] > 0
     assert gone.evidence["first_seen_on_a_replica"] > 0

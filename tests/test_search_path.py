@@ -163,9 +163,12 @@ def test_a_child_gets_the_folders_that_were_added_to_the_path(folder: Path) -> N
 def test_python_is_started_in_one_way() -> None:
     """By `python_command`: a list with `-m` of its own would find the user's files first."""
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
+        text = path.read_text()
+        if '"-m"' not in text and "'-m'" not in text:
+            continue
         found = [
             node.lineno
-            for node in ast.walk(ast.parse(path.read_text()))
+            for node in ast.walk(ast.parse(text))
             if isinstance(node, ast.Constant) and node.value == "-m"
         ]
         allowed = {"harness/inputs/search_path.py"}

@@ -12,7 +12,7 @@ import harness
 from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
-from harness.history.record import Results
+from harness.history.record import Plan, PlannedFault, Results
 from harness.results import Run
 from harness.spec import Spec
 from tests.conftest import require
@@ -23,26 +23,24 @@ TESTS = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} 
 
 
 def day(
-    folder: Path, monkeypatch, seconds: float, *, shop: str = TESTS, **options
+    folder: Path, monkeypatch, seconds: float, *, shop: str = TESTS, plan=None, **options
 ) -> tuple[Results, Run]:
     """Run a shop for a day of so many seconds."""
     monkeypatch.setenv("SHOP_DAY_S", str(seconds))
     monkeypatch.setenv("COLUMNS", "200")  # else pytest cuts the line that says what was missed
     spec = Spec(application=shop, time_limit_s=90, **options)
     run = harness.plan_run(folder, "shop")
-    return harness.run(spec, run), run
+    return harness.run(spec, run, plan=plan), run
 
 
 def losing_day(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
-    """Return `kept-writes` of the first day on which Sentinels lose something. Sometimes they elect
-    nobody, or the former primary again before it was told to follow."""
-    for seed in (1, 3, 4):
-        results, _ = day(folder, monkeypatch, 8, shop=shop, seed=seed, target="sentinel",
-                         nemesis="kill,partition-primary")  # fmt: skip
-        kept = results.claims["kept-writes"]
-        if kept.valid is not True:
-            break
-    return kept
+    """Return `kept-writes` of a day on which Sentinels replace a primary that takes orders."""
+    partition = PlannedFault(at_s=1, fault="partition-primary", until_s=7)
+    results, run = day(folder, monkeypatch, 7, shop=shop, seed=1, target="sentinel",
+                       plan=Plan(faults=(partition,)))  # fmt: skip
+    logs = [log.read_text() for log in run.path.glob("logs/**/*.log")]
+    assert any("+switch-master" in log for log in logs), "the Sentinels did not fail over"
+    return results.claims["kept-writes"]
 
 
 def test_all_that_the_shop_says_is_judged_and_valid(tmp_path: Path, monkeypatch) -> None:
@@ -57,7 +55,6 @@ def test_all_that_the_shop_says_is_judged_and_valid(tmp_path: Path, monkeypatch)
     assert results.tested.operations["exec"] > 50
 
 
-@pytest.mark.timeout(900)
 def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
     """The shop itself may have looked before they were gone."""
     kept = losing_day(tmp_path, monkeypatch)
@@ -67,14 +64,16 @@ def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkey
 
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     """The driver may sell twice: it sends a transaction again whose answer it did not get."""
-    results, _ = day(tmp_path, monkeypatch, 8, seed=1, target="memorydb",
-                     nemesis="kill,partition-primary")  # fmt: skip
+    plan = Plan(faults=(
+        PlannedFault(at_s=1, fault="partition-primary", until_s=3),
+        PlannedFault(at_s=2, fault="kill", arguments={"victim": "primary"}, until_s=3),
+    ))  # fmt: skip
+    results, _ = day(tmp_path, monkeypatch, 5, seed=1, target="memorydb", plan=plan)
     assert results.valid is True, results.why
     told = results.claims["application"].evidence
     assert told["code"] == 0 or "confirmed, sold" in str(told["output"]), told
 
 
-@pytest.mark.timeout(900)
 def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypatch) -> None:
     """Its driver sends commands by itself, and others than redis-py's."""
     found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],

@@ -17,28 +17,38 @@ from harness.environments.simulated import SimulatedEnvironment
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded
-from harness.history.record import Results
+from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.nemesis import catalogue
+from harness.points import listening
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.resolving import resolved
 from harness.spec import Spec
 from harness.targets import TargetOptions
 from targets.replicated.redis_model.target import RedisModel
+from tests.support.exploration import seeds
+from tests.support.fault_plans import LOSSY_FAILOVER
 from tests.support.stories import STORIES, Story, play
 
 WORKLOADS = ["register", "wait", "replica-reads", "set", "counter"]
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 
 
-def run(folder: Path, **given) -> tuple[Results, Run]:
+def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Run]:
     given.setdefault("seed", 1)
-    given.setdefault("rate", 200)
+    given.setdefault("rate", 100)
     spec = Spec(target="redis-model", environment="simulated", **given)
     made = plan_run(folder / "results", spec.directory_name)
-    execute(spec, made)
+    execute(spec, made, plan=plan)
     return campaign.judge(made).results, made
+
+
+def lossy_failover(folder: Path, workload: str, seed: int) -> Results:
+    with listening() as reached:
+        results, _ = run(folder, workload=workload, plan=LOSSY_FAILOVER, time_limit_s=4, seed=seed)
+    assert "a replica was promoted that faults separated from its primary" in reached
+    return results
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)
@@ -49,16 +59,15 @@ def test_the_anomalies_of_real_servers(tmp_path: Path, story: Story) -> None:
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_without_faults_every_workload_is_valid(tmp_path: Path, workload: str) -> None:
-    results, folder = run(tmp_path, workload=workload, time_limit_s=4)
+    results, folder = run(tmp_path, workload=workload, time_limit_s=2)
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
     assert folder.report.exists() is False
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed: int) -> None:
-    results, _ = run(tmp_path, workload="wait", nemesis="partition,failover", time_limit_s=15,
-                     seed=seed)  # fmt: skip
+    results = lossy_failover(tmp_path, "wait", seed)
     assert results.valid is False, results.why
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     witness = results.claims["linearizable"].evidence["witnesses"][0]
@@ -66,34 +75,36 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed
     assert len({o["node"] for o in reads}) > 1, "read on one primary, gone on the next"
 
 
-def test_lost_writes_and_stale_reads_are_found(tmp_path: Path) -> None:
-    results, _ = run(tmp_path, workload="set", nemesis="partition,failover", time_limit_s=15)
+@pytest.mark.parametrize("seed", seeds(1))
+def test_lost_writes_and_stale_reads_are_found(tmp_path: Path, seed: int) -> None:
+    results = lossy_failover(tmp_path, "set", seed)
     evidence = results.claims["set"].evidence
     assert results.valid is False
     assert 0 < evidence["lost"] < evidence["acknowledged"]
     assert LOST in evidence["violations"]
     assert not {NEVER, FAILED, TWICE} & evidence["violations"].keys()
-    results, _ = run(tmp_path, workload="replica-reads", nemesis="partition-primary",
-                     time_limit_s=15)  # fmt: skip
+    partition = Plan(faults=LOSSY_FAILOVER.faults[:1])
+    results, _ = run(tmp_path, workload="replica-reads", plan=partition, time_limit_s=3, seed=seed)
     assert results.valid is True, results.why
     assert max(node["ms"]["max"] for node in results.claims["staleness"].evidence.values()) > 500
-    results, _ = run(tmp_path, workload="replica-reads", nemesis="partition,failover",
-                     time_limit_s=15)  # fmt: skip
+    results = lossy_failover(tmp_path, "replica-reads", seed)
     assert results.claims["seen-then-gone"].evidence["gone"] > 0
     assert results.claims["converged"].valid is True, results.claims["converged"].why
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     "fault",
     ["slow", "lossy", "clock-drift", "clock-jump", "kill", "pause", "restart", "power",
      "power-all", "partition-client", "partition-one-way"],
 )  # fmt: skip
 def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
-    tmp_path: Path, fault: str
+    tmp_path: Path, fault: str, seed: int
 ) -> None:
     workload = "ttl" if fault.startswith("clock") else "set"  # clocks affect expiry only
-    results, folder = run(tmp_path, workload=workload, nemesis=fault, time_limit_s=8,
-                          interval_s=1.0, options=DURABLE)  # fmt: skip
+    plan = Plan(faults=(PlannedFault(at_s=0.7, fault=fault, until_s=1.7),))
+    results, folder = run(tmp_path, workload=workload, plan=plan, time_limit_s=3, seed=seed,
+                          options=DURABLE)  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["faults"][fault]["effective"] >= 1
     history, _ = read_history(folder.history)
@@ -101,8 +112,12 @@ def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
 
 
 def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
-    results, folder = run(tmp_path, workload="ttl", nemesis="clock-drift,clock-jump",
-                          time_limit_s=20, seed=7)  # fmt: skip
+    victim = {"victim": "primary"}
+    plan = Plan(faults=(
+        PlannedFault(at_s=0.5, fault="clock-drift", until_s=2, arguments=victim),
+        PlannedFault(at_s=1, fault="clock-jump", until_s=2, arguments=victim | {"ms": 5000}),
+    ))  # fmt: skip
+    results, folder = run(tmp_path, workload="ttl", plan=plan, time_limit_s=4)
     assert results.valid is True, results.why
     events = Recorded(read_history(folder.history)[0]).events
     asked = [e.what.did["clock_ms"] for e in events.of(FaultBegan) if e.what.fault == "clock-jump"]
@@ -122,15 +137,17 @@ def test_faults_that_nothing_depends_on_are_refused(tmp_path: Path, workload: st
 
 def test_a_power_loss_loses_unsynced_writes_and_a_kill_does_not(tmp_path: Path) -> None:
     options = {"appendonly": "yes", "appendfsync": "no"}
-    given = {"workload": "set", "time_limit_s": 8, "interval_s": 1.0, "options": options}
-    killed, _ = run(tmp_path, nemesis="kill", **given)
+    given = {"workload": "set", "time_limit_s": 2, "options": options}
+    kill = PlannedFault(at_s=1, fault="kill", until_s=1.3, arguments={"victim": "primary"})
+    killed, _ = run(tmp_path, plan=Plan(faults=(kill,)), **given)
     assert killed.valid is True, killed.why
-    powerless, _ = run(tmp_path, nemesis="power-all", **given)
+    power = PlannedFault(at_s=1, fault="power-all", until_s=1.3)
+    powerless, _ = run(tmp_path, plan=Plan(faults=(power,)), **given)
     assert powerless.claims["set"].evidence["lost"] > 0
 
 
 def test_time_is_virtual_and_nodes_log_their_roles(tmp_path: Path) -> None:
-    _, folder = run(tmp_path, workload="register", time_limit_s=600, rate=2)
+    _, folder = run(tmp_path, workload="set", time_limit_s=600, rate=0.2, nodes=2)
     history, _ = read_history(folder.history)
     assert 590e9 <= history[-1].time < 610e9
     assert "role: primary" in (folder.path / "logs/n1/n1.log").read_text()
@@ -154,7 +171,8 @@ def test_a_node_that_ends_by_itself_makes_the_run_unknown(tmp_path: Path) -> Non
 
     sys.modules["fragile"] = type(sys)("fragile")
     sys.modules["fragile"].Fragile = Fragile  # type: ignore[attr-defined]
-    spec = Spec(target="fragile:Fragile", environment="simulated", time_limit_s=5, rate=100)
+    spec = Spec(target="fragile:Fragile", environment="simulated", workload="set",
+                time_limit_s=4, rate=50)  # fmt: skip
     made = plan_run(tmp_path, spec.directory_name)
     execute(spec, made)
     results = campaign.judge(made).results
@@ -259,7 +277,7 @@ def test_seeds_draw_different_tests_and_every_kind_of_fault(tmp_path: Path) -> N
 
 
 def test_drawn_settings_are_in_the_record_and_not_in_the_command(tmp_path: Path) -> None:
-    results, folder = run(tmp_path, nemesis="all", time_limit_s=3, seed=5)
+    results, folder = run(tmp_path, workload="set", nemesis="all", time_limit_s=3, seed=5)
     test = json.loads(folder.test.read_text())
     assert test["spec"]["world"]["drawn"] == ["nodes"]
     assert test["spec"]["nodes"] == len(list((folder.path / "logs").iterdir()))
@@ -270,7 +288,7 @@ def test_drawn_settings_are_in_the_record_and_not_in_the_command(tmp_path: Path)
     assert results.claims["coverage"].evidence["faults"].keys() == set(test["faults"])
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(15))
 def test_drawn_faults_are_possible_on_the_number_of_nodes(seed: int, tmp_path: Path) -> None:
     plan = kinds(seed, tmp_path, time_limit_s=10.0, nodes=1)
     assert "failover" not in plan
@@ -301,8 +319,8 @@ def test_the_share_of_reads_is_that_of_the_world(tmp_path: Path) -> None:
 
 
 def test_the_report_says_that_it_was_simulated_and_what_was_drawn(tmp_path: Path) -> None:
-    code = command("--nemesis", "all", "--seed", "4", "--time-limit", "4", "--rate", "100",
-                   "--results", str(tmp_path))  # fmt: skip
+    code = command("--nemesis", "all", "--seed", "4", "--time-limit", "2", "--rate", "50",
+                   "--workload", "set", "--results", str(tmp_path))  # fmt: skip
     assert code in (0, 1, 2)
     page = (tmp_path / "latest" / "report.html").read_text()
     assert "harness replay" in page
@@ -331,7 +349,7 @@ def test_a_run_uses_the_drawn_settings(tmp_path: Path) -> None:
 def test_links_lead_to_the_newest_run_and_replace_nothing_else(tmp_path: Path) -> None:
     """The folder of a replay, or one that the user has named, has no older runs beside it."""
     (tmp_path / "latest").write_text("a file of the user's")
-    spec = Spec(target="redis-model", environment="simulated", time_limit_s=0.5)
+    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=0.1)
     campaign.execute(spec, Run(tmp_path / "mine" / "run"))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["latest", "mine"]
     assert [path.name for path in (tmp_path / "mine").iterdir()] == ["run"]

@@ -9,19 +9,23 @@ import pytest
 
 from harness import campaign
 from harness.errors import UsageError
+from harness.history.record import PlannedFault
 from harness.history.sentences import did
+from harness.points import listening
 from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.lease import Lease
+from tests.support.exploration import seeds, soak
+from tests.support.fault_plans import plan_file
 
 SIMULATED = {"target": "memorydb", "environment": "simulated"}
 KINDS = ("kill", "pause", "partition-log")  # no cycle has the first two
 
 
 def judged(folder: Path, **given) -> campaign.Judged:
-    spec = Spec(**SIMULATED, workload="counter", rate=50, **given)
+    spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | given)
     run = plan_run(folder, spec.directory_name)
     campaign.execute(spec, run)
     return campaign.judge(run)
@@ -50,9 +54,13 @@ def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
         Spec(storm=True, **given)
 
 
-@pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", "wipe,partition-az,kill"])
-def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str) -> None:
-    run = judged(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15, seed=3)
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", soak("wipe,partition-az,kill")])
+def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str, seed: int) -> None:
+    with listening() as reached:
+        run = judged(tmp_path, nemesis=nemesis, storm=True, interval_s=1.5, time_limit_s=15,
+                     rate=20, seed=seed)  # fmt: skip
+    assert "a wiped AZ was readmitted" in reached
     ends = [ended for _, ended in run.recorded.events.faults() if ended is not None]
     assert len(ends) > 5
     assert [each.error for each in ends if each.error] == []
@@ -82,27 +90,38 @@ def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Pat
 def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    given = {"nemesis": "partition-turn", "interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 6,
+    """The bug extends the lease by the delay of the last reply. That delay depends on when the last
+    renewal is sent, so the seed is fixed and the test asserts that the delay exceeds the margin."""
+    turn = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
+                        arguments={"victim": "primary", "deaf_ms": 300})  # fmt: skip
+    given = {"plan": plan_file(tmp_path, turn), "time_limit_s": 1.8, "seed": 0,
+             "workload": "register", "keys": 20, "rate": 200, "concurrency": 80,
              "options": {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}}  # fmt: skip
     right = judged(tmp_path, **given)
     assert right.results.valid is True, right.results.why
     began, _ = right.recorded.events.faults()[0]
     assert "after the other direction was cut for" in str(did("partition-turn", began.what.did))
 
-    extend = Lease._extend
+    extend, delays_ns = Lease._extend, []
 
     async def from_the_answer(lease: Lease, asked: int) -> None:
         await extend(lease, asked)
-        lease.until += (lease._host.lease_ns() - asked) * bool(lease.until)
+        delays_ns.append((lease._host.lease_ns() - asked) * bool(lease.until))
+        lease.until += delays_ns[-1]
 
     monkeypatch.setattr(Lease, "_extend", from_the_answer)
-    assert judged(tmp_path, **given).results.claims["one-primary"].valid is False
+    wrong = judged(tmp_path, **given)
+    assert max(delays_ns) > 20_000_000, "no reply was later than backoff-ms minus lease-ms"
+    assert wrong.results.claims["one-primary"].valid is False
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 def test_a_wiped_az_that_votes_at_once_loses_what_the_third_one_has(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    given = {"nemesis": "wipe-behind", "interval_s": 0.65, "time_limit_s": 4.5,
+    wipe = PlannedFault(at_s=0.3, fault="wipe-behind", until_s=2,
+                        arguments={"number": 2, "behind_ms": 450})  # fmt: skip
+    given = {"plan": plan_file(tmp_path, wipe), "time_limit_s": 3, "seed": seed,
              "options": {"lease-ms": "200", "backoff-ms": "350", "snapshots": "60"}}  # fmt: skip
     assert judged(tmp_path, **given).results.valid is True
     make = Store._make

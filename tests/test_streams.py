@@ -24,6 +24,7 @@ from harness.streams import stream
 from harness.workloads.commands import Commands
 from harness.workloads.register import FIRST_QUIET
 from harness.workloads.wait import LIVE_KEYS
+from tests.support.exploration import soak
 
 CLIENTS = 10
 # A partition that affects clients, so that replies differ, and a kill.
@@ -54,7 +55,8 @@ def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) 
     """Return what each client drew until the faults were healed."""
     spec = Spec(
         target="memorydb", environment="simulated", workload=workload, seed=seed,
-        concurrency=clients, time_limit_s=2.5, rate=250.0,
+        concurrency=clients, time_limit_s=2.0, rate=250.0,
+        keys=20 if workload == "register" else None,
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
     campaign.execute(spec, run, plan=Plan(faults=FAULTS[:faults]))
@@ -76,7 +78,7 @@ def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) 
     return sequences
 
 
-@pytest.mark.parametrize("workload", DRAWN)
+@pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in DRAWN])
 def test_a_client_draws_the_same_with_one_fault_less_and_with_one_client_less(
     tmp_path: Path, workload: str
 ) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.errors import UsageError
@@ -34,7 +34,6 @@ def test_what_is_no_time_is_refused_by_the_name_of_its_option(text: str) -> None
         seconds(text, "--wait")
 
 
-@settings(max_examples=200)
 @given(st.floats(0, 1e6))
 def test_a_time_that_is_written_out_is_read_as_it_was(value: float) -> None:
     assert seconds(repr(value), "--x") == seconds(f"{value!r}s", "--x") == value

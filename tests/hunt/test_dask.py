@@ -7,7 +7,6 @@ address by which others reach it.
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -25,8 +24,8 @@ from tests.support.daemon import Daemon
 pytestmark = pytest.mark.real
 
 HERE = ("--host", LOOPBACK, "--dashboard-address", f"{LOOPBACK}:0", "--no-dashboard")
-HUNT = ("hunt", "--target", "memorydb", "--bug", "reply-before-commit", "--workload", "register",
-        "--nemesis", "cut-and-kill", "--time-limit", "4", "--runs", "6", "--seed", "1",
+HUNT = ("hunt", "--target", "memorydb", "--bug", "reply-before-commit", "--workload", "set",
+        "--nemesis", "cut-and-kill", "--time-limit", "2", "--runs", "6", "--seed", "1",
         "--no-shrink")  # fmt: skip
 
 
@@ -82,11 +81,7 @@ def test_a_matrix_and_a_selftest_run_on_dask(
 def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    here = subprocess.run(
-        python_command("harness", *HUNT, "--at-once", "2", "--results", str(tmp_path / "here")),
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert here.returncode == 1, here.stderr
+    assert run_command([*HUNT, "--at-once", "1", "--results", str(tmp_path / "here")]) == 1
     there = Daemon(
         python_command("harness", *HUNT, "--scheduler", cluster.address, "--results",
                        str(tmp_path / "there"))

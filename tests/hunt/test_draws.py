@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,12 @@ def drawn(target: str, count: int, **given: Any) -> list[Spec]:
     return [draws.next() for _ in range(count)]
 
 
+@functools.cache
+def many(target: str) -> list[Spec]:
+    """Return the first `MANY` draws without fixed settings; tests share them."""
+    return drawn(target, MANY)
+
+
 def possible(target: str) -> set[str]:
     """Return the faults that some simulated shards of a target can have."""
     several = {"shards": "3"} if target == "memorydb" else {}
@@ -39,7 +46,7 @@ def possible(target: str) -> set[str]:
 
 @pytest.mark.parametrize("target", ["memorydb", "redis-model"])
 def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path) -> None:
-    specs = drawn(target, MANY)
+    specs = many(target)
     assert {spec.workload for spec in specs} == WORKLOADS - hunting_of(target).lacks
     assert {name for spec in specs for name in spec.nemesis.split(",")} == {
         *possible(target),
@@ -54,7 +61,7 @@ def test_everything_is_drawn_and_nothing_is_refused(target: str, tmp_path: Path)
 
 
 def test_every_workload_meets_strong_faults_first() -> None:
-    pairs = [(spec.workload, spec.nemesis) for spec in drawn("memorydb", FIRST)]
+    pairs = [(spec.workload, spec.nemesis) for spec in many("memorydb")[:FIRST]]
     assert set(pairs[: len(WORKLOADS)]) == {(w, "cut-and-kill") for w in WORKLOADS}
     suited = {
         (w, trial.nemesis) for trial in hunting_of("memorydb").trials for w in trial.workloads
@@ -63,7 +70,7 @@ def test_every_workload_meets_strong_faults_first() -> None:
 
 
 def test_a_bound_is_claimed_only_of_the_trial_that_it_is_for() -> None:
-    bounded = [spec for spec in drawn("memorydb", MANY) if spec.max_unavailable_s is not None]
+    bounded = [spec for spec in many("memorydb") if spec.max_unavailable_s is not None]
     trials = [
         trial for trial in hunting_of("memorydb").trials if "max_unavailable_s" in trial.bounds
     ]
@@ -84,7 +91,7 @@ def test_runs_of_the_usual_length_keep_the_trials_that_have_a_pace() -> None:
 
 
 def test_simulated_runs_are_short() -> None:
-    specs = drawn("memorydb", 60)
+    specs = many("memorydb")[:60]
     assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
 
 
@@ -108,20 +115,20 @@ def test_all_leaves_real_servers_time_to_elect() -> None:
 
 
 def test_a_seed_always_draws_the_same() -> None:
-    assert drawn("memorydb", 60) == drawn("memorydb", 60)
+    assert drawn("memorydb", 60) == many("memorydb")[:60]
     other = Draws("memorydb", 2)
     others = [other.next().nemesis for _ in range(FIRST + 10)]
-    assert others != [spec.nemesis for spec in drawn("memorydb", FIRST + 10)]
+    assert others != [spec.nemesis for spec in many("memorydb")[: FIRST + 10]]
 
 
 def test_no_two_partitions_share_a_cycle() -> None:
     """One of them would mostly be skipped, and the run would prove nothing."""
-    for spec in drawn("memorydb", FIRST + 60):
+    for spec in many("memorydb")[: FIRST + 60]:
         assert spec.storm or spec.nemesis.count("partition") < 2
 
 
 def test_only_the_faults_of_a_trial_go_beyond_the_tolerance() -> None:
-    assert any(spec.beyond_tolerance for spec in drawn("memorydb", FIRST))
+    assert any(spec.beyond_tolerance for spec in many("memorydb")[:FIRST])
     others = drawn("memorydb", FIRST, nemesis="wipe,damage")
     assert not any(spec.beyond_tolerance for spec in others)
 

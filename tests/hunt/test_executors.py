@@ -66,32 +66,35 @@ def test_a_process_that_dies_takes_only_its_own_call_with_it(two: Workers) -> No
     assert two.executor.submit(alone, int, "7").result() == 7
 
 
-def test_what_runs_at_the_end_is_stopped() -> None:
-    began = time.monotonic()
+def sleep_forever(started: Path) -> None:
+    started.touch()
+    threading.Event().wait()
+
+
+def test_what_runs_at_the_end_is_stopped(tmp_path: Path) -> None:
+    threads = set(threading.enumerate())
     with workers(1) as made:
-        future = made.executor.submit(alone, time.sleep, 60)
-        while not future.running():
+        future = made.executor.submit(alone, sleep_forever, tmp_path / "started")
+        while not (tmp_path / "started").exists():
+            assert not future.done()
             time.sleep(0.01)
-        time.sleep(0.5)
-    assert time.monotonic() - began < 30
     with pytest.raises(CancelledError):
         future.result()
-    assert threading.active_count() < 10
+    assert set(threading.enumerate()) <= threads
 
 
 def test_a_process_ends_with_the_one_that_has_started_it() -> None:
     """However that ends, and whatever it does."""
+    call = "import os, time; os.write(2, b'%d\\n' % os.getpid()); time.sleep(60)"
     text = (
-        "import os, time; from harness.hunt.executors import alone, workers\n"
+        "from harness.hunt.executors import alone, workers\n"
         "with workers(1) as made:\n"
-        "    print(made.executor.submit(alone, os.getpid).result(), flush=True)\n"
-        "    made.executor.submit(alone, time.sleep, 60).result()\n"
+        f"    made.executor.submit(alone, exec, {call!r}).result()\n"
     )
-    started = subprocess.Popen([sys.executable, "-c", text], stdout=subprocess.PIPE, text=True)
+    started = subprocess.Popen([sys.executable, "-c", text], stderr=subprocess.PIPE, text=True)
     with started:
-        assert started.stdout is not None
-        child = int(started.stdout.readline())
-        time.sleep(0.3)
+        assert started.stderr is not None
+        child = int(started.stderr.readline())
         started.kill()
     deadline = time.monotonic() + 20
     while Path(f"/proc/{child}").exists() and not is_zombie(child):

@@ -10,12 +10,13 @@ from harness import campaign
 from harness.errors import EnvironmentFailed
 from harness.hunt.one import run_one
 from harness.spec import Spec
+from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 
 
 def test_what_a_target_breaks_by_design_is_not_found(tmp_path: Path) -> None:
     spec = Spec(
-        target="redis-model", environment="simulated", workload="set", nemesis="partition,failover",
-        time_limit_s=4, rate=200, interval_s=1, seed=1,
+        target="redis-model", environment="simulated", workload="set", time_limit_s=3, rate=100,
+        plan=plan_file(tmp_path, *LOSSY_FAILOVER.faults), seed=1,
     )  # fmt: skip
     outcome = run_one(spec, tmp_path / "lossy")
     assert (outcome.verdict, outcome.violations) == (False, [])

@@ -187,7 +187,7 @@ def test_a_run_becomes_smaller_and_shows_the_same(
 def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path) -> None:
     """Else a bug would shrink to a run without the option that keeps the data."""
     spec = Spec(target="redis-model", environment="simulated", nemesis="power-all", time_limit_s=3,
-                rate=100, options={"appendonly": "no"}, seed=1)  # fmt: skip
+                workload="set", rate=100, options={"appendonly": "no"}, seed=1)  # fmt: skip
     run = Run(tmp_path / "run")
     campaign.execute(spec, run)
     judged = campaign.judge(run)
@@ -198,7 +198,7 @@ def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path) -> None:
 def test_a_valid_run_has_nothing_to_shrink(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    spec = Spec(target="redis-model", environment="simulated", time_limit_s=1, rate=100)
+    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=1)
     run = plan_run(tmp_path, spec.directory_name)
     campaign.run(spec, run)
     assert run_command(["shrink", str(run.path)]) == 254
