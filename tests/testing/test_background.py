@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -9,10 +10,11 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 import redis
@@ -24,7 +26,7 @@ from harness.testing.background import end
 from harness.testing.kept import Entry, Kept, boot, found
 from tests.conftest import processes_of
 from tests.repository.test_docs import blocks
-from tests.support.conditions import recorded, wait_until
+from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 
 Harness = Callable[..., subprocess.CompletedProcess[str]]
@@ -102,21 +104,44 @@ def test_a_primary_is_killed_in_mid_test_as_the_documents_show(
     assert down.returncode == 0, down.stdout
 
 
+def active_faults(variables: dict[str, str]) -> list[Any]:
+    headers = {"Authorization": f"Bearer {variables['HARNESS_TOKEN']}"}
+    with contextlib.closing(HTTPConnection(urlsplit(variables["HARNESS_URL"]).netloc)) as http:
+        http.request("GET", "/", headers=headers)
+        return json.load(http.getresponse())["faults"]
+
+
+def has_socket(pid: int) -> bool:
+    """Return whether a process has opened a socket, besides its standard streams."""
+    with contextlib.suppress(FileNotFoundError):  # a file was closed meanwhile
+        opened = [fd for fd in Path(f"/proc/{pid}/fd").iterdir() if int(fd.name) > 2]
+        return any(os.readlink(fd).startswith("socket:") for fd in opened)
+    return False
+
+
 @pytest.mark.real
 def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_left: Path) -> None:
-    up(harness, "--nodes", "2")
+    variables = up(harness, "--nodes", "2")["variables"]
     begun = json.loads(harness("fault", "pause", "n2", "--for", "1s", "--json").stdout)
     assert begun == {"number": 1, "fault": "pause", "did": {"node": "n2", "was_primary": False},
                      "for_s": 1.0}  # fmt: skip
-    results = nothing_left / "shop" / "results"
-    wait_until(lambda: recorded(results).count(b'"stop-pause"') == 2)  # invocation and result
+    wait_until(lambda: not active_faults(variables), 0.1)
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
-    first = subprocess.Popen([sys.executable, "-m", "harness", "down"], cwd=nothing_left / "shop",
-                             env={**os.environ, **state}, stderr=subprocess.DEVNULL)  # fmt: skip
-    time.sleep(1.5)
-    first.send_signal(signal.SIGINT)
-    assert first.wait() == 130
+    (process,) = [p for p in processes_of(nothing_left) if " harness.testing.keeper " in f"{p} "]
+    keeper = int(process.split()[0])
+    os.kill(keeper, signal.SIGSTOP)  # so that `down` still waits when it is interrupted
+    try:
+        first = subprocess.Popen(
+            [sys.executable, "-m", "harness", "down"],
+            cwd=nothing_left / "shop",
+            env={**os.environ, **state},
+        )
+        wait_until(lambda: has_socket(first.pid))
+        first.send_signal(signal.SIGINT)
+        assert first.wait() == 130
+    finally:
+        os.kill(keeper, signal.SIGCONT)
     assert "unknown  redis application, faults pause" in harness("down").stdout, "nothing was said"
 
 
