@@ -15,6 +15,7 @@ from harness import campaign
 from harness.campaign import execute
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
+from harness.history.record import Plan, PlannedFault, Results
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.targets import TargetOptions
@@ -22,6 +23,8 @@ from targets.engine.commands import COMMANDS
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
 from tests.conftest import server
+from tests.support.exploration import seeds, soak
+from tests.support.scripted import NODES, fault, partition
 
 pytestmark = pytest.mark.real
 
@@ -105,7 +108,7 @@ def close_enough(command: list[str], one: Any, other: Any) -> bool:
     return str(one) == str(other) and type(one) is type(other)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_the_same_commands_get_the_same_replies(nothing_left: Path, seed: int) -> None:
     async def main() -> None:
         rng = random.Random(seed)
@@ -149,44 +152,41 @@ def test_the_same_commands_get_the_same_replies(nothing_left: Path, seed: int) -
     asyncio.run(main())
 
 
-def spec(**given: Any) -> Spec:
-    return Spec(target="redis-model", **{"time_limit_s": 12, **given})
+def run(folder: Path, *faults: PlannedFault, **given: Any) -> Results:
+    spec = Spec(target="redis-model", rate=200, **given)
+    made = plan_run(folder / "results", spec.directory_name)
+    execute(spec, made, plan=Plan(faults=faults) if faults else None)
+    return campaign.judge(made).results
 
 
-@pytest.mark.parametrize(
-    ("workload", "nemesis", "valid"),
-    [("register", "none", True), ("wait", "partition,failover", False), ("set", "slow", True)],
-)
-def test_as_real_processes(nothing_left: Path, workload: str, nemesis: str, valid: bool) -> None:
-    of = spec(workload=workload, nemesis=nemesis, rate=200, time_limit_s=5 if valid else 12)
-    folder = plan_run(nothing_left / "results", of.directory_name)
-    execute(of, folder)
-    results = campaign.judge(folder).results
-    assert results.valid is valid, results.why
-    assert results.claims["coverage"].valid is True
+@pytest.mark.parametrize(("workload", "nemesis"), [("register", "none"), soak("set", "slow")])
+def test_as_real_processes(nothing_left: Path, workload: str, nemesis: str) -> None:
+    seconds = 2 if nemesis == "none" else 5
+    results = run(nothing_left, workload=workload, nemesis=nemesis, time_limit_s=seconds)
+    assert results.valid is True, results.why
+
+
+def test_real_processes_lose_the_writes_of_a_partitioned_primary(nothing_left: Path) -> None:
+    """No write reaches a replica for the second before the failover."""
+    faults = partition("primary", 0.5, 2.5, "n1", NODES[1:]), fault("failover", 1.5, 2.5, to="n2")
+    results = run(nothing_left, *faults, workload="set", time_limit_s=3)
+    assert results.valid is False, results.why
+    assert results.claims["coverage"].valid is True, results.claims["coverage"].why
+    assert results.claims["set"].evidence["lost"] > 0
 
 
 def test_killed_processes_lose_no_write_in_the_append_only_file(nothing_left: Path) -> None:
-    of = spec(workload="set", nemesis="kill", rate=200, options={"appendonly": "yes"})
-    folder = plan_run(nothing_left / "results", of.directory_name)
-    execute(of, folder)
-    results = campaign.judge(folder).results
+    kill = fault("kill", 1, 1.5, victim="primary")
+    results = run(nothing_left, kill, workload="set", time_limit_s=3, options={"appendonly": "yes"})
     assert results.valid is True, results.why
 
 
 def raw(address: tuple[str, int], data: bytes) -> bytes:
-    """Return what a server replies to bytes, until it closes the connection or sends nothing for
-    0.3 s."""
-    with socket.create_connection(address, timeout=2) as s:
+    """Send bytes to a server and close the sending side; return everything that it replies."""
+    with socket.create_connection(address, timeout=30) as s, s.makefile("rb") as replies:
         s.sendall(data)
-        s.settimeout(0.3)
-        parts = []
-        try:
-            while part := s.recv(4096):
-                parts.append(part)
-        except TimeoutError:
-            pass
-        return b"".join(parts)
+        s.shutdown(socket.SHUT_WR)
+        return replies.read()
 
 
 BYTES = [
@@ -219,6 +219,7 @@ def test_the_same_request_bytes_get_the_same_reply_bytes(nothing_left: Path) -> 
             for data in BYTES:
                 one = await asyncio.to_thread(raw, real_env.control_address("n1"), data)
                 other = await asyncio.to_thread(raw, model_env.control_address("n1"), data)
+                assert one, data
                 assert one == other, data
         finally:
             await real_env.close()

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import shutil
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
@@ -27,6 +29,7 @@ def with_fault(
 ) -> tuple[Results, Recorded]:
     """Run with one fault, which begins after 1.5 s; return the results and the history."""
     planned = PlannedFault(at_s=1.5, fault=fault, arguments=arguments, until_s=until_s)
+    given.setdefault("rate", 200)
     results, made = run(folder, workload="set", plan=Plan(faults=(planned,)), **given)
     return results, Recorded(read_history(made.history)[0])
 
@@ -104,6 +107,7 @@ def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves:
     results, recorded = with_fault(
         nothing_left, "move-slots", {"slot": 0, "count": 5461, "to": 0}, 8, target="cluster",
         time_limit_s=8.5, binary=str(server(binary)), options={"moves": moves},
+        rate=500,  # a redirection needs a request while a slot with keys moves
     )  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["slots"].valid is True
@@ -190,15 +194,29 @@ def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
     assert {p.done.redirected for p in recorded.pairs if p.done is not None} == {None, "MOVED"}
 
 
+def until(condition: Callable[[], object], failure: str) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, failure
+        time.sleep(0.02)
+
+
 def test_a_replica_of_a_cluster_that_runs_already_may_change_its_shard(nothing_left: Path) -> None:
     """Redis moves replicas to primaries that have none. This one becomes the primary there."""
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
         other, mover = ports[1], ports[3]
 
         def change() -> None:
-            time.sleep(2)
+            until(lambda: any(ask(p, "DBSIZE") for p in ports), "no client has written")
             ask(mover, "CLUSTER", "REPLICATE", ask(other, "CLUSTER", "MYID"))
-            time.sleep(1)
+            following = ["slave", LOOPBACK, other, "connected"]
+            until(lambda: ask(mover, "ROLE")[:4] == following, "the replica does not follow")
+            announced = f"slave {ask(other, 'CLUSTER', 'MYID')}"
+            for port in ports[:3]:  # a primary votes only for a replica that it knows in that shard
+                until(
+                    lambda port=port: ask(port, "CLUSTER", "NODES").count(announced) == 2,
+                    "a primary does not know of the change",
+                )
             ask(mover, "CLUSTER", "FAILOVER")
 
         with ThreadPoolExecutor() as pool:
