@@ -151,6 +151,9 @@ class Reader:
             code = int(self._bash.stdout.readline())
         self.output = log.read_text()
         print(f"{self.output}exit code {code}")
+        # `eval` and background jobs hide the exit code of a command that failed.
+        errors = re.findall(r"^(?:harness: |Traceback).*", self.output, re.MULTILINE)
+        assert not errors, f"{command}\n{self.output}"
         return code
 
     def _localized(self, command: str, servers: contextlib.ExitStack) -> str:
@@ -220,7 +223,6 @@ def follow(reader: Reader, block: Block, time_limit: str) -> bool:
     for command in commands:
         code = reader.execute(shortened(command, time_limit))
         failure = f"{block.where}: {command}\n{reader.output}"
-        assert "Traceback" not in reader.output, failure
         promised = verdicts.pop(0) if verdicts and has_verdict(command) else None
         if promised and binding:
             assert code == EXIT_CODES[promised], failure
@@ -329,6 +331,15 @@ def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
             assert mark.scope in block.text, block.where
         for verdicts in block.values("verdicts"):
             assert len(verdicts.split()) == sum(map(has_verdict, commands)), block.where
+
+
+def test_the_readme_runs_the_application_of_the_tour() -> None:
+    (readme,), (tour,) = (
+        [block for block in shell_blocks(page) if "orders.py" in block.text]
+        for page in ("README.md", "docs/tour.md")
+    )
+    assert readme.text == tour.text
+    assert (readme.values("time limit"), readme.values("verdicts")) == (["full"], ["invalid"])
 
 
 def not_run() -> Iterator[object]:
