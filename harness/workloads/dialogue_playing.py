@@ -85,12 +85,14 @@ class Player:
     async def play(self, steps: Sequence[Step]) -> None:
         """Play steps, for `LONGEST_S` at most."""
         self.heard = [None] * len(steps)
+        completed = False
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LONGEST_S):
                     await self._play(steps)
+                completed = True
         finally:
-            await self._hang_up()
+            await self._hang_up(completed=completed)
 
     async def _play(self, steps: Sequence[Step]) -> None:
         first = 0  # of the steps that go in one piece
@@ -235,12 +237,13 @@ class Player:
                 _, left = await asyncio.wait([line.reading], timeout=until - self._time())
                 line.is_silent = bool(left)
 
-    async def _hang_up(self) -> None:
+    async def _hang_up(self, *, completed: bool) -> None:
         """Give the lines back on which nothing is left, and close the others. A node whose line has
-        broken has probably ended those that are idle, too."""
+        broken has probably ended those that are idle, too. An interrupted dialogue may have left
+        any connection inside MULTI or WATCH, so all are closed unless it `completed`."""
         for line in filter(None, self._lines.values()):
             await _stop_reading(line)
-            if line.waiting or line.is_spoilt or self.passed >= LONGEST_S * 1e6:
+            if line.waiting or line.is_spoilt or not completed:
                 await line.connection.close()
             else:
                 self._lender.take_back(line.node, line.connection, readonly=line.readonly)

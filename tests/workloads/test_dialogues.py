@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -19,6 +22,7 @@ from harness.points import telling
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.workloads.command_server import _ahead_ms
+from harness.workloads.dialogue_playing import Player
 from harness.workloads.dialogues import LOOPING, Dialogues
 from tests.simulation.worlds import world
 from tests.support.exploration import seeds
@@ -84,6 +88,30 @@ def test_generated_dialogues_are_explained_across_a_failover(tmp_path: Path, see
     ).results  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["dialogues"].evidence["replies"] > 500
+
+
+@pytest.mark.parametrize(("timeout_s", "is_reused"), [(2.0, True), (0.5, False)])
+def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
+    timeout_s: float, is_reused: bool
+) -> None:
+    """A client that was slow to connect timed out within a transaction. The next dialogue got its
+    connection, and Valkey was reported for refusing the nested MULTI."""
+    connection = AsyncMock(**{"receive.return_value": "OK"})
+    lender = Mock(lend=AsyncMock(return_value=connection))
+    lender.topology().of_keys.return_value = SimpleNamespace(primary="n1")
+    steps = [
+        Step("a", [["MULTI"]], ANSWER),
+        Step(PAUSE, [], 1000),
+        Step("a", [["DISCARD"]], ANSWER),
+    ]
+
+    async def play() -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await Player(lender, {KEY: "k"}, str.encode, 0).play(steps)
+
+    world().run(play())
+    assert (lender.take_back.called, connection.close.called) == (is_reused, not is_reused)
 
 
 def test_a_slow_answer_to_time_does_not_set_the_clock_back() -> None:
