@@ -43,9 +43,9 @@ BRIEFLY = {
     "throughput.py": ["--rounds", "1", "--seconds", "0.5"],
     "unordered.py": ["--seeds", "1", "--only", "Viper, Cheng RM"],
 }
-# `make test-all` runs a benchmark of the checkers, of the simulator and of real servers.
+# `make test-all` runs one benchmark of a checker and one of real servers.
 # `make nightly` runs the others.
-SAMPLE = ("isolation.py", "simulation.py", "recovery.py")
+SAMPLE = ("isolation.py", "recovery.py")
 ON_PATH = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
