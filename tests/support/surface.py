@@ -11,8 +11,8 @@ Public names are those that `harness` exports, those that the documents and `tes
 import, and those that have moved. Exported and documented classes count with all their public
 members. `tests.support.compatibility` explains a line.
 
-The surface is read from the imported code. A static comparison, as by griffe, sees neither the old
-names that `harness.renamed` provides nor the constructors that msgspec generates.
+The surface is read from the imported code. griffe compares sources statically: it reports the old
+names that `harness.renamed` provides as removed, and misses a new required field of a struct.
 """
 
 from __future__ import annotations
