@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import require
+from tests.support.exploration import soak
 
 ROOT = Path(__file__).resolve().parents[2]
 pytestmark = [pytest.mark.build, pytest.mark.xdist_group("native")]
@@ -38,11 +39,11 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ("source", "sanitizers", "more", "cases"),
     [
         ("test_core.cpp", "address,undefined", (), "*"),
-        ("test_core.cpp", "thread", (), "*several threads*"),
+        soak("test_core.cpp", "thread", (), "*several threads*"),
         ("test_choices.cpp", "address,undefined", (), "*"),
         # As on systems without epoll.
         ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
-        ("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
+        soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )
 def test_the_core(
