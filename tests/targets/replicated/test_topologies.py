@@ -16,6 +16,7 @@ from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
+from harness.topology import slot_of
 from tests.conftest import require, server
 from tests.support import external_servers
 from tests.support.external_servers import addresses, ask
@@ -103,11 +104,11 @@ def test_a_shard_of_a_cluster_gets_another_primary(
 
 @pytest.mark.parametrize(("binary", "moves"), [("redis-7.0", "classic"), ("valkey-9.1", "atomic")])
 def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves: str) -> None:
-    # All keys of the first two shards move, there and back.
+    # At this rate the clients use one key throughout. The slots around it move there and back.
+    moved = {"slot": slot_of("h:s0"), "count": 100, "to": 0}
     results, recorded = with_fault(
-        nothing_left, "move-slots", {"slot": 0, "count": 5461, "to": 0}, 8, target="cluster",
-        time_limit_s=8.5, binary=str(server(binary)), options={"moves": moves},
-        rate=500,  # a redirection needs a request while a slot with keys moves
+        nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
+        binary=str(server(binary)), options={"moves": moves},
     )  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["slots"].valid is True
