@@ -50,6 +50,7 @@ nightly-soak: $(VENV)/installed-test
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/mypy
 	$(BIN)/clang-format --dry-run -Werror harness/native/*.?pp harness/native/preload/* tests/native/*.cpp
 	node_modules/.bin/tsc --project harness/report/viewer
