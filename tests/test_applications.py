@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shlex
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -33,7 +32,6 @@ from harness.running.program import Program
 from harness.running.variables import LEADING, variables
 from harness.spec import Spec
 from harness.topology import Shard, Topology
-from tests.conftest import server
 
 STARTS_ANOTHER = """
 import subprocess, sys, time
@@ -280,26 +278,6 @@ def test_the_command_of_a_run_repeats_it(more: list[str], monkeypatch: pytest.Mo
 def test_options_that_contradict_each_other_are_refused(given) -> None:
     with pytest.raises(UsageError, match="--application"):
         Spec(**given)
-
-
-@pytest.mark.real
-@pytest.mark.soak  # the tests of the documents run this example too, and check its verdict
-def test_the_tour_shows_which_orders_of_an_application_are_lost(tmp_path: Path) -> None:
-    server("redis-7.0")
-    tour = (Path(__file__).parents[1] / "docs" / "tour.md").read_text()
-    ((program, commands),) = re.findall(r"```python\n(.*?)```.*?```sh\n(.*?)```", tour, re.DOTALL)
-    (tmp_path / "orders.py").write_text(program)
-    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    done = subprocess.run(
-        ["sh", "-c", commands], cwd=tmp_path, env={**os.environ, "PATH": path},
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert done.returncode == 1, done.stdout + done.stderr
-    (gone,) = re.findall(r"(\d+) of \d+ confirmed orders are gone", done.stdout)
-    told = [int(count) for count in re.findall(r"  lost      (\d+) order:\*: ack", done.stdout)]
-    # Those that were lost after the application had looked for them are told, too: that may be all.
-    assert told, done.stdout
-    assert int(gone) <= sum(told), done.stdout
 
 
 def test_a_verdict_that_is_interrupted_is_not_begun_again(

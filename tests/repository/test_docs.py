@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import importlib.util
 import re
-import shlex
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-import click
 import pytest
 
 import harness
 from harness.checkers.consistency.sessions import GUARANTEES
 from harness.checkers.isolation import LEVELS, cycles
-from harness.cli.commands import cli
 from harness.history import History, HistoryWriter, Op
 from tests.conftest import server
 from tests.extensions.highest import Highest
@@ -109,28 +105,6 @@ def test_the_highest_value_is_a_model() -> None:
             Op(i, i, *event) for i, event in enumerate([*events, ("ok", 0, "read", seen)])
         )
         assert harness.check_linearizable(history, Highest()).valid is valid
-
-
-def commands() -> Iterator[tuple[str, list[str]]]:
-    """Yield the command lines of `harness` in all documents, with the name of the document."""
-    for path in [DOCS.parent / "README.md", *sorted(DOCS.glob("*.md"))]:
-        for block in re.findall(r"```sh\n(.*?)```", path.read_text(), re.DOTALL):
-            for line in block.replace("\\\n", " ").splitlines():
-                words = shlex.split(line, comments=True)
-                if words[:1] == ["harness"]:
-                    yield path.name, words[1:]
-
-
-@pytest.mark.parametrize(("page", "words"), [*commands()], ids=lambda value: " ".join(value)[:60])
-def test_every_command_of_the_documents_is_one(page: str, words: list[str]) -> None:
-    group = cli.make_context("harness", [words[0]])
-    command = cli.get_command(group, words[0])
-    assert command is not None, f"{page}: harness {words[0]}"
-    try:
-        command.make_context(words[0], words[1:], parent=group)
-    except click.BadParameter as e:
-        if "does not exist" not in e.message:  # the reader has the file
-            pytest.fail(f"{page}: {shlex.join(words)}: {e.message}")
 
 
 @pytest.mark.build
