@@ -202,6 +202,8 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         left = sorted(asyncio.all_tasks(self), key=_number)
         for task in left:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
+            # Until it is collected, `all_tasks` would inspect it at each kill in every later run.
+            asyncio._unregister_task(task)
             coroutine = task.get_coro()
             process = getattr(task, "process", None)
             context = Context() if process is None else process.context

@@ -315,6 +315,18 @@ def test_a_generator_of_a_dead_process_is_not_closed_during_the_run() -> None:
     assert w.run(main()) == []
 
 
+def test_an_ended_world_leaves_no_task_for_later_runs_to_inspect() -> None:
+    w = world()
+
+    async def main() -> None:
+        start(w, "a", lambda host: asyncio.sleep(1000))
+        await asyncio.sleep(1)
+        assert len(asyncio.all_tasks()) > 1
+
+    w.run(main())
+    assert not asyncio.all_tasks(w.loop)
+
+
 def test_cleanup_of_processes_after_the_run_has_no_effect(tmp_path) -> None:
     logs: list[str] = []
 
