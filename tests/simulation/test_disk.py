@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from harness.simulation.disk import SimulatedDisk
 from tests.simulation.worlds import world
+from tests.support.exploration import amount
 
 CUTS = 1000  # of each pattern
 Files = dict[str, bytes]
@@ -227,7 +228,7 @@ OPERATIONS = st.one_of(
 
 
 @given(st.lists(OPERATIONS, max_size=12), st.integers(0, 10**6))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=amount(150))
 def test_a_power_cut_keeps_everything_that_was_synced(steps, seed: int) -> None:
     """Without a power cut, a disk behaves like a dictionary of bytes."""
     w = world()

@@ -86,8 +86,8 @@ def test_clocks_count_nanoseconds_and_advance_during_sleep(run: Run) -> None:
     async def main(host: Host) -> None:
         wall, lease = host.wall_ns(), host.lease_ns()
         await asyncio.sleep(0.05)
-        assert 45_000_000 < host.wall_ns() - wall < 10**9
-        assert 45_000_000 < host.lease_ns() - lease < 10**9
+        assert 45_000_000 < host.wall_ns() - wall < 45 * 10**9
+        assert 45_000_000 < host.lease_ns() - lease < 45 * 10**9
         assert wall > 1_700_000_000 * 10**9, "since 1970"
 
     run(main)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from harness.simulation.delays import Delays
 from harness.simulation.loop import Livelock
 from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start, world
+from tests.support.exploration import amount
 
 
 def test_a_process_that_keeps_another_busy_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -407,7 +408,7 @@ def test_shapes_delay_throttle_and_lose() -> None:
     ),
     st.integers(0, 1000),
 )
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=amount(80))
 def test_no_byte_is_lost_doubled_or_moved(steps, seed: int) -> None:
     """Whatever the cuts and pauses, in the end the echo equals what was sent."""
     w = world(seed=seed, delays=Delays(slow_per_1024=100))
@@ -418,13 +419,13 @@ def test_no_byte_is_lost_doubled_or_moved(steps, seed: int) -> None:
         await asyncio.sleep(0.1)
         client = await connect(w)
         sent = b""
-        for step, *amount in steps:
+        for step, *size in steps:
             if step == "write":
-                data = bytes((len(sent) + i) % 251 for i in range(amount[0]))
+                data = bytes((len(sent) + i) % 251 for i in range(size[0]))
                 client.transport.write(data)
                 sent += data
             elif step == "wait":
-                await asyncio.sleep(amount[0] / 1000)
+                await asyncio.sleep(size[0] / 1000)
             elif step == "pause":
                 w.pause(a)
             elif step == "resume":

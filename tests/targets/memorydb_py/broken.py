@@ -35,27 +35,31 @@ def places(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
 
 
 @cache
-def all_places() -> list[tuple[Path, str]]:
-    return [
-        (path, name)
-        for folder in SOURCES
-        for path in sorted((ROOT / folder).rglob("*.py"))
-        for name, _ in places(path, ast.parse(path.read_text()))
-    ]
+def sources() -> dict[Path, str]:
+    paths = [path for folder in SOURCES for path in sorted((ROOT / folder).rglob("*.py"))]
+    return {path: path.read_text() for path in paths}
 
 
 def broken(mutant: Mutant) -> tuple[Path, ast.Module]:
     """Return the file that a mutant changes, and its changed syntax tree. Raises ValueError unless
     place and expression are found exactly once."""
-    found = [path for path, name in all_places() if f".{name}".endswith(f".{mutant.place}")]
+    found = []
+    for path, text in sources().items():
+        # Parsing every file would take longer than most of the tests that a mutant names.
+        if all(part == path.stem or part in text for part in mutant.place.split(".")):
+            tree = ast.parse(text)
+            found += [
+                (path, tree, place)
+                for name, place in places(path, tree)
+                if f".{name}".endswith(f".{mutant.place}")
+            ]
     if len(found) != 1:
         raise ValueError(f"{len(found)} places are called {mutant.place}")
-    tree = ast.parse(found[0].read_text())
-    (place,) = (n for name, n in places(found[0], tree) if f".{name}".endswith(f".{mutant.place}"))
+    path, tree, place = found[0]
     count = replace(place, ast.parse(mutant.old).body, ast.parse(mutant.new).body)
     if count != 1:
         raise ValueError(f"{mutant.place} has {count} times: {mutant.old}")
-    return found[0], ast.fix_missing_locations(tree)
+    return path, ast.fix_missing_locations(tree)
 
 
 def replace(place: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
@@ -82,7 +86,7 @@ def _replace_expression(place: ast.AST, old: ast.expr, new: ast.expr) -> int:
         for field, value in ast.iter_fields(node):
             values = value if isinstance(value, list) else [value]
             for i, each in enumerate(values):
-                if isinstance(each, ast.AST) and ast.dump(each) == wanted:
+                if type(each) is type(old) and ast.dump(each) == wanted:
                     count += 1
                     if isinstance(value, list):
                         value[i] = new

@@ -150,7 +150,8 @@ class Cluster(Shards):
         """Wait until a shard owns some slots, and every other one knows that."""
         async with asyncio.timeout(within):
             while not all(
-                owners_of(self.nodes[n], first, last) == {target}
+                owners_of(self.nodes[n], first, upto) == {target}
+                for upto in (first, last)  # one slot is much cheaper to poll than all
                 for n in self.names
                 if self.processes[n].state == "running"
             ):
@@ -163,9 +164,9 @@ class Cluster(Shards):
             while True:
                 running = [n for n in self.names if self.processes[n].state == "running"]
                 nodes = [self.nodes[n] for n in running if n in self.nodes]
-                owners = [owners_of(node, first, last) for node in nodes]
                 moving = [n for n in nodes if n.shard.moves.outgoing or n.shard.moves.incoming]
-                if len(set(map(frozenset, owners))) == 1 and len(owners[0]) == 1 and not moving:
+                owners = [] if moving else [owners_of(node, first, last) for node in nodes]
+                if len(set(map(frozenset, owners))) == 1 and len(owners[0]) == 1:
                     (owner,) = owners[0]
                     if owner is not None:
                         return owner

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -20,13 +19,13 @@ from targets.memorydb_py.node.settings import ENGINE_VERSION, Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.snapshots.objects import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, Snapshotter
+from tests.support.exploration import amount
 from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
 
 # LONG: leases that outlast a test's withheld acknowledgements. SHORT: leases that end in a test.
 LONG = {"lease-ms": "8000", "backoff-ms": "8100", "drift-percent": "0"}
 SHORT = {"lease-ms": "300", "backoff-ms": "500"}
-# Rounds of tests that depend on timing; `HARNESS_ROUNDS=200` for a thorough run.
-ROUNDS = int(os.environ.get("HARNESS_ROUNDS", "8"))
+ROUNDS = amount(3, 24)  # how often a test of timing repeats its scenario
 QUIET = "nothing came"
 CLOSED = "the connection was closed"
 

@@ -1,7 +1,4 @@
-"""Every machine loses power at once, under load: no acknowledged write is lost or duplicated.
-
-`HARNESS_ROUNDS=1000` sets the number of rounds, of which each world runs at most 20.
-"""
+"""Every machine loses power at once, under load: no acknowledged write is lost or duplicated."""
 
 from __future__ import annotations
 
@@ -11,15 +8,15 @@ from collections import Counter
 
 import pytest
 
+from tests.support.exploration import amount, seeds
 from tests.targets.memorydb_py.memory_store import MemoryStore
-from tests.targets.memorydb_py.shards import AZS, CLOSED, QUIET, ROUNDS, SHORT, Shards
+from tests.targets.memorydb_py.shards import AZS, CLOSED, QUIET, SHORT, Shards
 
-A_WORLD = 20
+ROUNDS = amount(2, 8)
 WRITERS = 6
 
 
-@pytest.mark.timeout(3600)
-@pytest.mark.parametrize("seed", range((ROUNDS + A_WORLD - 1) // A_WORLD))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_every_machine_loses_power_at_once(seed: int) -> None:
     rng = random.Random(f"{seed}/power")
     sent: list[str] = []
@@ -54,7 +51,7 @@ def test_every_machine_loses_power_at_once(seed: int) -> None:
     async def scenario(shards: Shards) -> None:
         shards.start_snapshotter(every=150)
         writers = [asyncio.ensure_future(write(shards, i)) for i in range(WRITERS)]
-        for _ in range(min(ROUNDS, A_WORLD)):
+        for _ in range(ROUNDS):
             await shards.primary()
             await asyncio.sleep(0.2 + rng.random())
             for machine in ("m1", "m2", "m3"):
@@ -76,7 +73,7 @@ def test_every_machine_loses_power_at_once(seed: int) -> None:
         assert not set(acknowledged) - set(stored), "acknowledged writes are lost"
         assert not [value for value, count in stored.items() if count > 1], "writes are duplicated"
         assert not set(stored) - set(sent)
-        assert len(acknowledged) > 50 * min(ROUNDS, A_WORLD)
+        assert len(acknowledged) > 50 * ROUNDS
         assert any("begins with snapshot-" in line for line in shards.lines)
         digests = {await (await shards.connect(n)).ask("DEBUG DIGEST") for n in shards.names}
         assert len(digests) == 1

@@ -1,13 +1,9 @@
 """All processes of the reference, run as real processes, are killed at once under load: no
-acknowledged write is lost or duplicated.
-
-`HARNESS_ROUNDS=20 python -m pytest tests/targets/memorydb_py/test_all_killed.py` runs 20 rounds.
-"""
+acknowledged write is lost or duplicated."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 from collections import Counter
 from pathlib import Path
@@ -20,16 +16,17 @@ from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
+from tests.support.exploration import amount, seeds
 
 pytestmark = pytest.mark.real
 
-ROUNDS = int(os.environ.get("HARNESS_ROUNDS", "2"))
+ROUNDS = amount(1, 4)
 WRITERS = 8
 
 
-@pytest.mark.timeout(60 + 30 * ROUNDS)
-def test_every_process_is_killed_at_once(nothing_left: Path) -> None:
-    rng = random.Random(1)
+@pytest.mark.parametrize("seed", seeds(1, 1))
+def test_every_process_is_killed_at_once(nothing_left: Path, seed: int) -> None:
+    rng = random.Random(seed)
     sent: list[str] = []
     acknowledged: list[str] = []
 
@@ -48,20 +45,30 @@ def test_every_process_is_killed_at_once(nothing_left: Path) -> None:
                 await connection.close()
                 await asyncio.sleep(0.02)
 
+    async def acknowledge(count: int) -> None:
+        """Wait until `count` more writes are acknowledged."""
+        wanted = len(acknowledged) + count
+        async with asyncio.timeout(60):
+            while len(acknowledged) < wanted:
+                await asyncio.sleep(0.01)
+
     async def scenario() -> None:
-        env = LocalEnvironment(EnvironmentOptions(nodes=3, run_dir=nothing_left))
+        env = LocalEnvironment(EnvironmentOptions(nodes=2, run_dir=nothing_left))
         target = MemoryDB(env, TargetOptions(timeout_s=2.0, options={"snapshots": "100"}))
         try:
             await env.open()
             await target.start()
             writers = [asyncio.create_task(write(target, i)) for i in range(WRITERS)]
+            async with asyncio.timeout(60):  # until recovery needs a snapshot
+                while not await target.auditor.logs["s1"].collector.read_all():
+                    await asyncio.sleep(0.1)
             for _ in range(ROUNDS):
-                await asyncio.sleep(1.0 + rng.random())
+                await acknowledge(rng.randint(300, 600))
                 await asyncio.gather(*(env.kill(process) for process in env.processes))
                 for process in reversed(list(env.processes)):
                     await target.deployment.start(process)
                 await target.settle(20.0)
-            await asyncio.sleep(1.0)
+            await acknowledge(300)
             for writer in writers:
                 writer.cancel()
             await asyncio.gather(*writers, return_exceptions=True)
@@ -75,7 +82,6 @@ def test_every_process_is_killed_at_once(nothing_left: Path) -> None:
         assert not set(acknowledged) - set(stored), "acknowledged writes are lost"
         assert not [value for value, count in stored.items() if count > 1], "writes are duplicated"
         assert not set(stored) - set(sent)
-        assert len(acknowledged) > 300 * ROUNDS
         assert set(audit.nodes.values()) == {audit.replay}, audit
         assert not audit.differing
         assert audit.compared > 0.9 * audit.entries

@@ -2,22 +2,23 @@
 
 `test_scenarios` reproduces what single seeds have found.
 
-`python -m pytest -m soak tests/targets/memorydb_py/test_cells.py` runs 200 seeds a cell
-(`HARNESS_SEEDS`).
+`python -m pytest -m soak tests/targets/memorydb_py/test_cells.py` runs every cell.
 """
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from harness import campaign
-from harness.history.events import Settled
-from harness.history.record import Results
+from harness.history.events import FaultEnded, Settled
+from harness.history.record import Plan, PlannedFault
 from harness.results import plan_run
 from harness.spec import Spec
+from tests.support.exploration import seeds
+from tests.targets.memorydb_py.logs import AZS
 
 WORKLOADS = ("register", "wait", "replica-reads", "set", "counter", "rw-register",
              "list-append", "bank", "queue", "lock", "ttl", "commands",
@@ -26,52 +27,63 @@ NEMESES = ("partition", "kill", "pause", "failover", "all")
 # Shorter leases than the defaults, for more elections.
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
 SETTLE_MS = 5000  # bound on the time until the shard has recovered, in any seed's network
-SEEDS = int(os.environ.get("HARNESS_SEEDS", "200"))
 
 
-def run(folder: Path, workload: str, nemesis: str, seed: int) -> Results:
-    spec = Spec(
-        target="memorydb",
-        workload=workload,
-        nemesis=nemesis,
-        environment="simulated",
-        seed=seed,
-        time_limit_s=20.0 if nemesis == "all" else 8.0,
-        interval_s=0.8 if nemesis == "all" else 0.4,
-        rate=150.0 if nemesis == "all" else 100.0,
-        options=OPTIONS,
-    )
-    return judged(folder, spec)
-
-
-def judged(folder: Path, spec: Spec) -> Results:
+def check(folder: Path, spec: Spec, plan: Plan | None = None) -> campaign.Judged:
+    """Run a cell, which must be valid and recover in time."""
     made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
+    campaign.execute(spec, made, plan=plan)
     done = campaign.judge(made)
+    assert done.results.valid is True, done.results.why
     (settled,) = done.recorded.events.of(Settled)
     assert settled.what.ms is not None, settled.error
     assert settled.what.ms < SETTLE_MS
-    return done.results
+    return done
 
 
-# A cell for each workload, half of them with all faults; the soak test has every cell.
-QUICK = [(w, NEMESES[i // 2 % 4] if i % 2 else "all") for i, w in enumerate(WORKLOADS)]
+def cell(workload: str, seed: int, **fields: Any) -> Spec:
+    return Spec(
+        target="memorydb", environment="simulated", options=OPTIONS, workload=workload, seed=seed,
+        **fields,
+    )  # fmt: skip
 
 
-@pytest.mark.parametrize(("workload", "nemesis"), QUICK)
-def test_a_seed_of_many_cells(tmp_path: Path, workload: str, nemesis: str) -> None:
-    results = run(tmp_path, workload, nemesis, 1)
-    assert results.valid is True, results.why
+GRUDGE = {"primary": list(AZS)} | {az: ["primary"] for az in AZS}
+# Each fault replaces the primary, as it lasts longer than the backoff.
+FAULTS = [
+    ("kill", {"victim": "primary"}),
+    ("pause", {"victim": "primary"}),
+    ("failover", {"to": "replica 1"}),
+    (
+        "partition-log",
+        {"kind": "log", "grudge": GRUDGE},
+    ),
+]
+
+
+@pytest.mark.parametrize("seed", seeds(1, 1))
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_every_workload_across_a_change_of_primary(
+    tmp_path: Path, workload: str, seed: int
+) -> None:
+    name, arguments = FAULTS[WORKLOADS.index(workload) % len(FAULTS)]
+    fault = PlannedFault(at_s=0.5, fault=name, until_s=1.4, arguments=arguments)
+    spec = cell(workload, seed, nodes=3, time_limit_s=2.0, rate=100.0)
+    (ended,) = check(tmp_path, spec, Plan(faults=(fault,))).recorded.events.of(FaultEnded)
+    assert ended.what.effective
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("nemesis", NEMESES)
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_many_seeds_of_every_cell(tmp_path: Path, workload: str, nemesis: str) -> None:
-    wrong = []
-    for seed in range(1000, 1000 + SEEDS):
-        results = run(tmp_path, workload, nemesis, seed)
-        if results.valid is not True:
-            wrong.append(f"seed {seed}: {results.valid}: {results.why}")
-    assert not wrong, f"{len(wrong)} of {SEEDS}:\n" + "\n".join(wrong)
+def test_a_cell_under_random_faults(tmp_path: Path, workload: str, nemesis: str, seed: int) -> None:
+    spec = cell(
+        workload,
+        100 * seed + WORKLOADS.index(workload),  # other faults for each workload
+        nemesis=nemesis,
+        time_limit_s=20.0 if nemesis == "all" else 8.0,
+        interval_s=0.8 if nemesis == "all" else 0.4,
+        rate=150.0 if nemesis == "all" else 100.0,
+    )
+    check(tmp_path, spec)

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ports import Ports
-
-pytestmark = pytest.mark.real
+from targets.memorydb_py.arguments import parsed
+from tests.support.exploration import soak
 
 
 def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
@@ -23,6 +23,37 @@ def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         words, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
     )
+
+
+def refusal(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
+    """Return the last line of the usage error that the arguments cause."""
+    with pytest.raises(SystemExit) as exited:
+        parsed(argv)
+    assert exited.value.code == 2
+    return capsys.readouterr().err.splitlines()[-1]
+
+
+INVALID = {
+    "node --name n1 --listen 127.0.0.1:1 --option backoff-ms=1": "must be at least",
+    "node --name n1 --listen 127.0.0.1:1 --option nosuch=1": "nosuch: unknown; a node has lease-ms",
+    "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "--az must name az9 too",
+    "az --name az1 --listen nowhere": "give HOST:PORT",
+}
+
+
+@pytest.mark.parametrize("command", INVALID)
+def test_invalid_arguments_of_a_process_print_one_line(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert INVALID[command] in refusal(capsys, *command.split())
+
+
+@pytest.mark.real
+def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Path) -> None:
+    done = started("az", "--name", "az1", "--listen", "nowhere", "--dir", str(tmp_path))
+    assert done.returncode == 2
+    assert "give HOST:PORT" in done.stderr.splitlines()[-1]
+    assert "Traceback" not in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -41,12 +72,9 @@ def started(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
     ],
 )  # fmt: skip
 def test_what_is_not_safe_is_refused_in_one_line(
-    argv: list[str], reason: str, tmp_path: Path
+    argv: list[str], reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    done = started(*argv, "--dir", str(tmp_path))
-    assert done.returncode == 2
-    assert reason in done.stderr.splitlines()[-1], done.stderr
-    assert "Traceback" not in done.stderr
+    assert reason in refusal(capsys, *argv)
 
 
 @pytest.fixture
@@ -90,15 +118,16 @@ def azs() -> Iterator[list[str]]:
 NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"}  # to write there
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("role", "state", "reason"),
     [
         ("az", "full", "No space left on device"),
-        ("az", "read-only", "Read-only file system"),
+        soak("az", "read-only", "Read-only file system"),
         ("az", "a file", "it is no folder"),
         ("az", "below a file", "Not a directory"),
         ("snapshotter", "read-only", "Read-only file system"),
-        ("objects", "full", "No space left on device"),
+        soak("objects", "full", "No space left on device"),
     ],
 )
 def test_a_folder_that_takes_no_writes_ends_a_process_with_a_line(
@@ -122,6 +151,7 @@ def test_a_folder_that_takes_no_writes_ends_a_process_with_a_line(
     assert done.stderr == f"{option} {folder}: {reason}\n"
 
 
+@pytest.mark.real
 def test_a_node_without_its_snapshots_ends_with_a_line(
     tmp_path: Path, mounted: Callable[[str], Path], azs: list[str]
 ) -> None:
@@ -133,6 +163,7 @@ def test_a_node_without_its_snapshots_ends_with_a_line(
     assert done.stderr == f"--snapshots {folder}: Read-only file system\n"
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("role", ["node", "az", "objects"])
 def test_a_port_in_use_ends_a_process_with_a_line(
     role: str, tmp_path: Path, azs: list[str]
@@ -146,6 +177,7 @@ def test_a_port_in_use_ends_a_process_with_a_line(
     assert done.stderr == f"--listen {address}: address already in use\n"
 
 
+@pytest.mark.real
 def test_with_secrets_other_machines_may_reach_it(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("shared\n")
     ports = Ports()

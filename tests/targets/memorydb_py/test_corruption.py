@@ -13,6 +13,7 @@ from collections.abc import Sequence
 import pytest
 
 from targets.memorydb_py.log import inspect
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.log.test_protocol import appended
 from tests.targets.memorydb_py.logs import AZS, Logs
@@ -64,26 +65,27 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
     return size, seen
 
 
-def test_a_changed_byte_of_a_store() -> None:
-    size, _ = corrupt_a_store(0, 1, [])
-    rng = random.Random(0)
-    for seed in range(3):
-        which = rng.sample(range(size - 100), 25)
-        assert corrupt_a_store(seed, 1 << rng.randrange(8), which)[1] == 25
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_changed_byte_of_a_store(seed: int) -> None:
+    size, _ = corrupt_a_store(seed, 1, [])
+    rng = random.Random(seed)
+    which = rng.sample(range(size - 100), 12)
+    assert corrupt_a_store(seed, 1 << rng.randrange(8), which)[1] == 12
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
+@pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("bits", [1, 0x80, 0xFF])
-def test_every_changed_byte_of_a_store(bits: int) -> None:
-    size, _ = corrupt_a_store(0, bits, [])
+def test_every_changed_byte_of_a_store(bits: int, seed: int) -> None:
+    size, _ = corrupt_a_store(seed, bits, [])
     most = size - 100  # the size differs a little between seeds
     starts = range(0, most, 50)
-    seen = [corrupt_a_store(s // 50, bits, range(s, min(s + 50, most)))[1] for s in starts]
+    seen = [corrupt_a_store(seed + s // 50, bits, range(s, min(s + 50, most)))[1] for s in starts]
     assert sum(seen) == most > 700
 
 
-def corrupt_a_snapshot(which: Sequence[int] | None, bits: int) -> int:
+def corrupt_a_snapshot(seed: int, which: Sequence[int] | None, bits: int) -> int:
     """Change one byte of the newest snapshot and restart a node, which must log the damage and
     restore the older snapshot. Repeat this for each position in `which`, or for every position if
     it is None. Return the number of changes."""
@@ -120,17 +122,19 @@ def corrupt_a_snapshot(which: Sequence[int] | None, bits: int) -> int:
             assert any(f"begins with {older}" in line for line in reports)
             seen += 1
 
-    Shards(80, nodes=2, options=SHORT, objects=MemoryStore()).run(scenario)
+    Shards(seed, nodes=2, options=SHORT, objects=MemoryStore()).run(scenario)
     return seen
 
 
-def test_a_changed_byte_of_a_snapshot() -> None:
-    rng = random.Random(1)
-    which = [*range(0, 250, 9), *(rng.randrange(10**6) for _ in range(40))]
-    assert corrupt_a_snapshot(which, 1) == len(which)
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_changed_byte_of_a_snapshot(seed: int) -> None:
+    rng = random.Random(seed)
+    which = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]  # 250 bytes: the header
+    assert corrupt_a_snapshot(seed, which, 1) == len(which)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
-def test_every_changed_byte_of_a_snapshot() -> None:
-    assert corrupt_a_snapshot(None, 0x10) > 700
+@pytest.mark.parametrize("seed", seeds(1, 1))
+def test_every_changed_byte_of_a_snapshot(seed: int) -> None:
+    assert corrupt_a_snapshot(seed, None, 1 << seed % 8) > 700

@@ -15,6 +15,7 @@ from harness.bench import servers
 from targets.engine.resp import pack
 from targets.servers.front import AVAILABLE
 from tests.support.command_shapes import KEYS, SHAPES, Shapes
+from tests.support.exploration import amount
 from tests.support.live import Redis
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")]
@@ -65,26 +66,45 @@ def played(port, seed, protocol):
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         replies = pool.submit(own.makefile("rb").read)
         own.sendall(b"HELLO %d\r\nECHO begin\r\n" % protocol)
-        for data in requests(seed, 1000):
+        for data in requests(seed, amount(200, 1000)):
             own.sendall(data)
             time.sleep(rng.choice([0, 0.0002, 0.002]))
         own.sendall(b"PING\r\nQUIT\r\n")
         return replies.result(30).partition(b"begin")[2]
 
 
-@pytest.mark.parametrize("protocol", [2, 3])
-def test_the_front_answers_as_python_does(protocol, tmp_path):
+def test_the_front_answers_as_python_does(tmp_path):
     found = []
     for option in ("native-front=1", "native-front=0"):
         with node(tmp_path / option, option) as server, server.client() as client:
-            replies = played(server.port, protocol, protocol)
+            replies = [played(server.port, protocol, protocol) for protocol in (2, 3)]
             told = client.info("all")
             assert told["native_front"] == int(option[-1])
             counts = [told[name] for name in ("keyspace_hits", "keyspace_misses")]
             found.append([replies, client.execute_command("DEBUG DIGEST"), counts,
                           told["cmdstat_get"]["calls"]])  # fmt: skip
     assert found[0] == found[1]
-    assert len(found[0][0]) > 100_000
+    assert min(map(len, found[0][0])) > 100_000
+
+
+@pytest.fixture(scope="module")
+def shared_node(tmp_path_factory):
+    with node(tmp_path_factory.mktemp("front")) as server:
+        yield server
+
+
+@pytest.fixture
+def server(shared_node):
+    """A node with default options. Starting it takes longer than most tests, so they share it."""
+    with shared_node.client() as client:
+        config = client.config_get("maxmemory", "client-output-buffer-limit")
+    yield shared_node
+    for process in shared_node.processes:
+        process.send_signal(signal.SIGCONT)
+    with shared_node.client() as client:
+        for name, value in config.items():
+            client.config_set(name, value)
+        client.flushall()
 
 
 @pytest.fixture
@@ -115,22 +135,21 @@ def is_quiet(connection):
         connection._socket.settimeout(10)
 
 
-def test_the_front_shows_nothing_before_its_commit(resting, tmp_path):
-    with node(tmp_path) as server:
-        writer, reader, other = resting(server, 3)
-        for az in server.processes[:3]:
-            az.send_signal(signal.SIGSTOP)
-        writer.send("SET", "a", "1")
-        assert is_quiet(writer)
-        reader.send("GET", "a")
-        assert is_quiet(reader)
-        writer.send("GET", "b")  # behind a reply that is held
-        assert other.call("GET", "b") == b"$-1\r\n"
-        assert is_quiet(writer)
-        for az in server.processes[:3]:
-            az.send_signal(signal.SIGCONT)
-        assert [writer.read(), writer.read()] == [b"+OK\r\n", b"$-1\r\n"]
-        assert reader.read() == b"$1\r\n1\r\n"
+def test_the_front_shows_nothing_before_its_commit(resting, server):
+    writer, reader, other = resting(server, 3)
+    for az in server.processes[:3]:
+        az.send_signal(signal.SIGSTOP)
+    writer.send("SET", "a", "1")
+    assert is_quiet(writer)
+    reader.send("GET", "a")
+    assert is_quiet(reader)
+    writer.send("GET", "b")  # behind a reply that is held
+    assert other.call("GET", "b") == b"$-1\r\n"
+    assert is_quiet(writer)
+    for az in server.processes[:3]:
+        az.send_signal(signal.SIGCONT)
+    assert [writer.read(), writer.read()] == [b"+OK\r\n", b"$-1\r\n"]
+    assert reader.read() == b"$1\r\n1\r\n"
 
 
 def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(resting, tmp_path):
@@ -160,16 +179,15 @@ def test_a_reply_that_the_front_holds_counts_like_any_other(resting, tmp_path):
         assert [each.read() for each in waiting] == [b"+OK\r\n", b"$1\r\n1\r\n", b":1\r\n"]
 
 
-def test_one_reply_beyond_the_limit_of_a_client_ends_its_connection(resting, tmp_path):
-    with node(tmp_path) as server:
-        operator, slow = resting(server, 2)
-        operator.call("SETRANGE", "a", "20000000", "v")
-        operator.call("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
-        slow.send("GET", "a")
-        deadline = time.monotonic() + 10
-        while b"connected_clients:1\r" not in operator.call("INFO", "clients"):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+def test_one_reply_beyond_the_limit_of_a_client_ends_its_connection(resting, server):
+    operator, slow = resting(server, 2)
+    operator.call("SETRANGE", "a", "20000000", "v")
+    operator.call("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
+    slow.send("GET", "a")
+    deadline = time.monotonic() + 60
+    while b"connected_clients:1\r" not in operator.call("INFO", "clients"):
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
 
 
 def test_a_node_with_clients_ends_without_a_word_of_the_core(resting, tmp_path):
@@ -180,20 +198,19 @@ def test_a_node_with_clients_ends_without_a_word_of_the_core(resting, tmp_path):
         assert "nanobind" not in (server.folder / "n1.log").read_text()
 
 
-def test_above_maxmemory_nothing_grows_but_a_script_that_has_begun_to_write(resting, tmp_path):
-    with node(tmp_path) as server:
-        (client,) = resting(server, 1)
-        store = "return redis.call('SET', 'a', 2)"
-        client.call("SET", "a", "1")
-        client.call("CONFIG", "SET", "maxmemory", "1mb")
-        for command in (("SET", "a", "2"), ("APPEND", "a", "2"), ("EVAL", store, "0")):
-            assert client.call(*command).startswith(b"-OOM")
-        assert client.call("GET", "a") == b"$1\r\n1\r\n"
-        assert client.call("EVAL", f"redis.call('DEL', 'a') {store}", "0") == b"+OK\r\n"
-        assert client.call("EVAL", f"#!lua flags=allow-oom\n{store}", "0") == b"+OK\r\n"
-        assert client.call("DEL", "a") == b":1\r\n"
-        client.call("CONFIG", "SET", "maxmemory", "100GB")
-        assert client.call("SET", "a", "3") == b"+OK\r\n"
+def test_above_maxmemory_nothing_grows_but_a_script_that_has_begun_to_write(resting, server):
+    (client,) = resting(server, 1)
+    store = "return redis.call('SET', 'a', 2)"
+    client.call("SET", "a", "1")
+    client.call("CONFIG", "SET", "maxmemory", "1mb")
+    for command in (("SET", "a", "2"), ("APPEND", "a", "2"), ("EVAL", store, "0")):
+        assert client.call(*command).startswith(b"-OOM")
+    assert client.call("GET", "a") == b"$1\r\n1\r\n"
+    assert client.call("EVAL", f"redis.call('DEL', 'a') {store}", "0") == b"+OK\r\n"
+    assert client.call("EVAL", f"#!lua flags=allow-oom\n{store}", "0") == b"+OK\r\n"
+    assert client.call("DEL", "a") == b":1\r\n"
+    client.call("CONFIG", "SET", "maxmemory", "100GB")
+    assert client.call("SET", "a", "3") == b"+OK\r\n"
 
 
 def test_the_front_heeds_users_pauses_monitors_and_scripts(resting, tmp_path):
@@ -216,19 +233,18 @@ def test_the_front_heeds_users_pauses_monitors_and_scripts(resting, tmp_path):
         assert monitor.line().endswith(b'"GET" "a"\r\n')
 
 
-def test_a_client_that_does_not_read_gets_everything_later_and_holds_up_nobody(resting, tmp_path):
-    with node(tmp_path) as server:
-        slow, other = resting(server, 2)
-        other.call("SET", "a", "v" * 16_000)
-        for _ in range(2000):
-            slow.send("GET", "a")
-        assert other.call("STRLEN", "a") == b":16000\r\n"
-        assert {len(slow.read()) for _ in range(2000)} == {16_010}
-        for _ in range(2000):
-            slow.send("GET", "a")
-        slow.close()
-        while b"connected_clients:1\r" not in other.call("INFO", "clients"):
-            time.sleep(0.01)
+def test_a_client_that_does_not_read_gets_everything_later_and_holds_up_nobody(resting, server):
+    slow, other = resting(server, 2)
+    other.call("SET", "a", "v" * 16_000)
+    for _ in range(2000):
+        slow.send("GET", "a")
+    assert other.call("STRLEN", "a") == b":16000\r\n"
+    assert {len(slow.read()) for _ in range(2000)} == {16_010}
+    for _ in range(2000):
+        slow.send("GET", "a")
+    slow.close()
+    while b"connected_clients:1\r" not in other.call("INFO", "clients"):
+        time.sleep(0.01)
 
 
 def test_sets_that_arrive_together_do_all_that_each_would(resting, tmp_path):

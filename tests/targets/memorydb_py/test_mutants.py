@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.targets.memorydb_py.broken import broken
-from tests.targets.memorydb_py.mutants import MUTANTS, Mutant
+from tests.targets.memorydb_py.mutants import MUTANTS, Mutant, log, node, servers, snapshots
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -29,7 +29,8 @@ def test_a_mutant_fails_its_test(name: str) -> None:
         [sys.executable, "-m", "pytest", "-q", "-x", "-p", "tests.targets.memorydb_py.broken",
          "--timeout", "60", f"tests/targets/memorydb_py/{file}", "-k", test],
         cwd=ROOT,
-        env=os.environ | {"HARNESS_MUTANT": name},
+        # The fixed seeds of the gate must detect the mutant, at night too.
+        env=os.environ | {"HARNESS_MUTANT": name, "HARNESS_SEED": ""},
         capture_output=True,
         text=True,
         timeout=300,
@@ -41,11 +42,15 @@ def test_a_mutant_fails_its_test(name: str) -> None:
 @pytest.mark.parametrize("name", list(MUTANTS))
 def test_a_mutants_place_and_test_exist(name: str) -> None:
     mutant = MUTANTS[name]
-    path, tree = broken(mutant)
-    assert ast.dump(tree) != ast.dump(ast.parse(path.read_text()))
+    broken(mutant)  # raises unless it replaces the code exactly once
+    assert ast.dump(ast.parse(mutant.old)) != ast.dump(ast.parse(mutant.new))
     file, test = mutant.test.split("::")
     tests = (ROOT / "tests/targets/memorydb_py" / file).read_text()
     assert f"def {test.split('[')[0]}" in tests
+
+
+def test_no_mutant_hides_another_with_the_same_name() -> None:
+    assert len(MUTANTS) == sum(len(each.MUTANTS) for each in (log, node, servers, snapshots))
 
 
 def test_an_unknown_place_or_expression_is_an_error() -> None:

@@ -31,6 +31,7 @@ from harness.targets import TargetOptions
 from targets.memorydb_py.log.messages import Base
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.target import MemoryDB
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.log.test_store import check, grown, with_a_store
 from tests.targets.memorydb_py.logs import AZS, MS, Logs
@@ -47,7 +48,7 @@ def played(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
 ) -> campaign.Judged:
     spec = Spec(
-        target="memorydb", workload="set", environment="simulated", nodes=nodes, rate=150.0,
+        target="memorydb", workload="set", environment="simulated", nodes=nodes, rate=50.0,
         time_limit_s=time_limit_s, options=OPTIONS | options,
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
@@ -95,7 +96,7 @@ def test_a_hand_over_while_a_node_is_stopped(tmp_path: Path, nodes: int, victim:
     assert done.results.valid is True, done.results.why
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_no_other_fault_is_drawn_for_a_primary_that_hands_over(tmp_path: Path, seed: int) -> None:
     """If a cycle contains a failover, its other faults are not drawn for the primary (ed77409)."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))

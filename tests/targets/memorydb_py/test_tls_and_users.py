@@ -12,9 +12,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.bench import servers
-from tests.targets.memorydb_py.test_command_line import started
-
-pytestmark = pytest.mark.real
+from tests.targets.memorydb_py.test_command_line import refusal
 
 USERS = (
     "\ufeffuser default off\r\n\r\n# the shop\r\nuser shop on >pw ~order:* +@all -@dangerous\r\n"
@@ -34,6 +32,7 @@ def files(tmp_path):
     return {name: str(tmp_path / name) for name in ("cert", "key", "users")}
 
 
+@pytest.mark.real
 def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
     with servers.running([servers.REFERENCE], tmp_path) as (server,):
         with server.processes.pop() as first:
@@ -72,9 +71,6 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
         ("--acl-file /dev/null --listen 0.0.0.0:7001", "give --password-file too"),
     ],
 )
-def test_wrong_files_are_refused_in_one_line(given, reason, files):
-    done = started(
-        "node", "--name", "n1", "--listen", "127.0.0.1:7001", *given.format(**files).split()
-    )
-    assert done.returncode == 2
-    assert reason in done.stderr.splitlines()[-1], done.stderr
+def test_wrong_files_are_refused_in_one_line(given, reason, files, capsys):
+    argv = ["node", "--name", "n1", "--listen", "127.0.0.1:7001", *given.format(**files).split()]
+    assert reason in refusal(capsys, *argv)

@@ -18,6 +18,7 @@ from harness.history.files import LINE_BYTES_MAX
 from harness.targets import Digests, TargetOptions
 from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
+from targets.memorydb_py.audit import auditor
 from targets.memorydb_py.audit.auditor import AuditedLog
 from targets.memorydb_py.audit.differences import Differences, Held, held_in
 from targets.memorydb_py.audit.nodes import NodeData
@@ -75,6 +76,12 @@ class Shard:
         return found
 
 
+@pytest.fixture
+def two_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the wait for nodes to agree, which takes real time outside a simulation."""
+    monkeypatch.setattr(auditor, "TRIES", 2)
+
+
 def told(found: Digests) -> list[tuple[str, ...]]:
     return [(each.holder, each.key, each.held, each.logged) for each in found.keys]
 
@@ -93,6 +100,7 @@ def replayed(shard: Shard, upto: int) -> PythonEngine:
     return engine
 
 
+@pytest.mark.usefixtures("two_polls")
 def test_the_keys_of_a_node_that_differ_are_named_and_counted() -> None:
     shard = Shard(*(f"SET k{i} {i}" for i in range(9)))
     shard.only("n2", "SET k3 x")
@@ -112,6 +120,7 @@ def test_the_keys_of_a_snapshot_are_compared_with_the_log_up_to_its_position() -
     assert told(found) == [(name, "a", "string 2", "string 1")]
 
 
+@pytest.mark.usefixtures("two_polls")
 def test_as_much_is_told_as_fits_into_a_line() -> None:
     shard = Shard(*(f"SET {'k' * 99}{i} {'v' * 500}{i}" for i in range(40)))
     for i in range(40):
@@ -122,6 +131,7 @@ def test_as_much_is_told_as_fits_into_a_line() -> None:
     assert {each.holder for each in found.keys} >= {"n1"}
 
 
+@pytest.mark.usefixtures("two_polls")
 def test_a_node_that_agrees_at_last_is_not_accused(monkeypatch: pytest.MonkeyPatch) -> None:
     """A key expires on it before the log is read for the last time."""
     shard = Shard("SET a 1", "SET b 1")
@@ -138,6 +148,7 @@ def test_a_node_that_agrees_at_last_is_not_accused(monkeypatch: pytest.MonkeyPat
     assert found.keys == []
 
 
+@pytest.mark.usefixtures("two_polls")
 def test_a_node_that_does_not_show_its_keys_is_accused_by_its_digest(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -11,6 +11,7 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py.audit.differences import SHOWN, Differences, contrasted, held_in
 from targets.memorydb_py.replay import check
 from tests.support.command_shapes import Shapes
+from tests.support.exploration import seeds
 
 
 def engine(*commands: str | tuple[bytes, ...]) -> PythonEngine:
@@ -76,7 +77,7 @@ def test_the_order_in_which_members_came_is_no_difference(one: str, other: str) 
     assert told(engine(one), engine(other)) == []
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_data_with_equal_digests_have_no_key_that_differs(seed: int) -> None:
     """Whatever commands made them, and in whatever order."""
     rng, now = random.Random(seed), 10**12

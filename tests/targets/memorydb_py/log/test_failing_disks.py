@@ -21,7 +21,9 @@ from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.messages import Base
 from targets.memorydb_py.log.service import AzSettings, serve_az
+from targets.memorydb_py.log.storage.segments import Segments
 from targets.memorydb_py.log.store import Store
+from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.log.failing_disk import CHANGES, CRASH, EVERY, FailingDisk
 from tests.targets.memorydb_py.log.test_earlier import OLD, STORE
 from tests.targets.memorydb_py.log.test_interface import lead
@@ -185,13 +187,13 @@ def fail(first: int, count: int, error: int, power: tuple[bool, bool]) -> bool:
     ("error", "count", "power"),
     [
         (CRASH, 1, (False, True)),
-        (CRASH, 1, (True, False)),
-        (errno.ENOSPC, 1, (False, True)),
+        soak(CRASH, 1, (True, False)),
+        soak(errno.ENOSPC, 1, (False, True)),
         (errno.ENOSPC, 1, (True, False)),
         # The kernel still returns what it could not save. A disk that takes no changes after a
         # failed fsync is mounted anew before it does again, as after a loss of power.
         (errno.EROFS, 2, (True, True)),
-        (errno.EIO, 5, (True, False)),
+        soak(errno.EIO, 5, (True, False)),
     ],
 )
 def test_a_disk_that_fails_at_any_step_and_works_again(
@@ -201,6 +203,27 @@ def test_a_disk_that_fails_at_any_step_and_works_again(
     monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
     steps = itertools.takewhile(lambda n: fail(n, count, error, power), itertools.count(1))
     assert sum(1 for _ in steps) > 100
+
+
+def test_a_partial_write_is_removed_before_the_next_segment_begins() -> None:
+    """An append fails halfway, and so does the truncation that should undo it."""
+    logs = Logs(0, users=0)
+
+    async def main(host: Any) -> None:
+        host.disk = FailingDisk(host.disk, 2, 2, errno.EROFS, CHANGES)
+        segments = Segments(host)
+        segments.begin(0, 1)
+        segments.append([record(1, 1)])
+        (name,) = host.disk.names()
+        intact = host.disk.read(name)
+        with pytest.raises(OSError, match="Read-only"):
+            segments.append([record(2, 1)])
+        assert host.disk.size(name) > len(intact)
+        segments.begin(0, 2)
+        assert host.disk.read(name) == intact
+
+    logs.run(lambda _: ended(logs, main), begin=False)
+    assert not logs.exits, logs.lines
 
 
 def start(files: Mapping[str, bytes], first: int, *, create: bool, kinds: Sequence[str]) -> bool:
@@ -262,7 +285,7 @@ class Unsteady(Logs):
     [(CHANGES, 1500), (["truncate"], 1), (["rename"], 2)],  # the first one is that of a new store
     ids=["changes", "truncate", "rename"],
 )
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_azs_go_on_when_their_disks_do(seed: int, kinds: Sequence[str], most: int) -> None:
     """Only a failed fsync ends one; no acknowledged entry is lost, and none is there twice."""
     logs = Unsteady(seed, kinds, most)

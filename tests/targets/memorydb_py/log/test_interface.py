@@ -8,6 +8,7 @@ import itertools
 import pytest
 
 from targets.memorydb_py.log.interface import Batch, Id, Refused
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import (
     AZS,
     ZERO,
@@ -54,7 +55,7 @@ def test_of_fifty_appenders_with_one_precondition_one_succeeds() -> None:
     Logs(1, users=5).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_fifty_contenders_make_one_leader(seed: int) -> None:
     """Of 50 leadership entries with the same precondition one succeeds, also when the log's leader
     is killed meanwhile."""

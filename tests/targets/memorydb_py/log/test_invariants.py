@@ -1,7 +1,7 @@
 """Each invariant of the log ends a process that breaks it, with a sentence.
 
-A case changes an expression of the source code, and runs logs under faults until a process finds
-the rule broken.
+A case changes an expression of the source code, and runs a log under scripted faults until a
+process finds the rule broken.
 """
 
 from __future__ import annotations
@@ -9,19 +9,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import importlib
+import itertools
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import pytest
 
+from harness.points import listening
 from targets.memorydb_py.invariants import BROKEN, Broken
 from targets.memorydb_py.log.interface import Refused
+from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.store import Store
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.broken import ROOT, broken
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.log.test_store import grown, with_a_store
-from tests.targets.memorydb_py.logs import Logs, entries, fail_if_trimmed
+from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 from tests.targets.memorydb_py.mutants import Mutant
 
 
@@ -32,8 +37,6 @@ class Case(NamedTuple):
     sentence: str
 
 
-# Two AZs that wait equally long for a leader are candidates in one term at times.
-AT_ONCE = ("Terms.campaign", "self._timeout_s", "ELECTION_TIMEOUT_S")
 CASES = {
     "the commit index falls": Case(
         [("Acceptor.append", "min(append.commit, match) > self._commit.index", "True")],
@@ -44,11 +47,11 @@ CASES = {
         "record ",
     ),
     "two votes in a term": Case(
-        [AT_ONCE, ("Terms.vote", "store.meta.vote in (None, vote.name)", "True")],
+        [("Terms.vote", "store.meta.vote in (None, vote.name)", "True")],
         "a vote for ",
     ),
     "two leaders in a term": Case(
-        [AT_ONCE, ("Terms.voted", "not vote.granted", "vote.pre and not vote.granted")],
+        [("Terms.voted", "not vote.granted", "vote.pre and not vote.granted")],
         "two AZs lead",
     ),
     "a vote that is sent before it is saved": Case(
@@ -105,17 +108,18 @@ async def write(logs: Logs) -> None:
                 await asyncio.sleep(0.01)
 
 
-def broken_rules(seed: int) -> list[str]:
-    """Run a log under faults; return what its processes found broken, or how they ended else."""
+def broken_rules(seed: int, faults: Callable[[Logs], Coroutine[Any, Any, None]]) -> list[str]:
+    """Run a log under faults; return the invariants reported as broken, or any other exits."""
 
     async def scenario(logs: Logs) -> None:
         logs.clients["u2"].follow(0, lambda batch: None, fail_if_trimmed)
         writing = asyncio.ensure_future(write(logs))
-        losing = logs.lose_azs(random.Random(seed), 4, ["kill", "cut", "half", "power"])
-        losing = asyncio.ensure_future(losing)
-        while not logs.exits and not losing.done():
+        injecting = asyncio.ensure_future(faults(logs))
+        while not logs.exits and not injecting.done():
             await asyncio.sleep(0.01)
-        for task in (writing, losing):
+        if not logs.exits:
+            injecting.result()
+        for task in (writing, injecting):
             task.cancel()
 
     logs = Logs(seed)
@@ -123,14 +127,67 @@ def broken_rules(seed: int) -> list[str]:
     return [line for line in logs.lines if BROKEN in line] or [str(each) for each in logs.exits]
 
 
+async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
+    """Create the situation that each case needs, by deciding which AZs may campaign."""
+    candidates: list[str] = []
+    campaign = Terms.campaign
+    monkeypatch.setattr(
+        Terms, "campaign", lambda self: self._host.name in candidates and campaign(self)
+    )
+
+    def delay(delay_s: float) -> None:
+        for source, sink in itertools.permutations(AZS, 2):
+            logs.world.network.link(source, sink).shape(delay_s, 0, 0)
+
+    # A split vote: all AZs campaign before the request of another arrives.
+    delay(0.03)
+    await asyncio.sleep(0.5)
+    candidates[:] = AZS
+    await asyncio.sleep(0.04)
+    candidates.clear()
+    await asyncio.sleep(0.5)
+    delay(0)
+    candidates[:] = ["az1"]
+    await asyncio.sleep(1)
+    # The leader restarts and is elected again, without knowing what is committed.
+    logs.world.kill(logs.azs["az1"])
+    logs.start("az1")
+    await asyncio.sleep(1)
+    assert logs.leader() == "az1"
+    # The only candidate lacks committed records.
+    logs.cut("az2")
+    await asyncio.sleep(0.5)
+    logs.world.kill(logs.azs["az1"])
+    candidates[:] = ["az2"]
+    logs.cut()
+    await asyncio.sleep(1)
+    candidates[:] = AZS
+    logs.start("az1")
+    # The writer and the reader lose their AZ, whichever it is.
+    for az in AZS:
+        await asyncio.sleep(0.5)
+        logs.world.kill(logs.azs[az])
+        await asyncio.sleep(0.3)
+        logs.start(az)
+
+
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", CASES)
 def test_a_process_that_breaks_an_invariant_says_so(
-    name: str, monkeypatch: pytest.MonkeyPatch
+    name: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for each in CASES[name].changes:
         change(monkeypatch, *each)
-    found = next(filter(None, map(broken_rules, range(60))))
-    assert all(CASES[name].sentence in line for line in found)
+    found = broken_rules(seed, partial(scripted_faults, monkeypatch))
+    assert found
+    assert all(CASES[name].sentence in line for line in found), found
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    with listening() as reached:
+        assert broken_rules(seed, partial(scripted_faults, monkeypatch)) == []
+    assert "an AZ refused its vote" in reached
 
 
 def test_a_trim_beyond_what_is_committed_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -146,6 +203,7 @@ def test_a_trim_beyond_what_is_committed_is_one(monkeypatch: pytest.MonkeyPatch)
     with_a_store(0, scenario, monkeypatch)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(1, 10))
 def test_no_invariant_is_broken_by_faults(seed: int) -> None:
-    assert broken_rules(seed) == []
+    rng, ways = random.Random(seed), ["kill", "cut", "half", "power"]
+    assert broken_rules(seed, lambda logs: logs.lose_azs(rng, 4, ways)) == []

@@ -14,6 +14,7 @@ from harness.simulation.delays import Delays
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.log.raft.replication import BUSY_BYTES
 from targets.memorydb_py.log.storage.records import TRAILER_BYTES
+from tests.support.exploration import amount, seeds
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
@@ -34,7 +35,7 @@ def everything(logs: Logs) -> list[Batch]:
     return got
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(3, 24))
 @pytest.mark.parametrize("how", ["kill", "cut", "power"])
 def test_appends_resume_after_any_az_is_lost(seed: int, how: str) -> None:
     """Appends resume within 300 ms. In every other round the lost AZ is the log's leader."""
@@ -61,7 +62,7 @@ def test_appends_resume_after_any_az_is_lost(seed: int, how: str) -> None:
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
     """Each election was overtaken by the next one: a new log had no leader for half a minute."""
 
@@ -84,7 +85,7 @@ def test_a_leader_is_elected_on_slow_disks(seed: int) -> None:
     Logs(seed).run(scenario, begin=False)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_azs_that_are_far_apart_keep_their_leader(seed: int) -> None:
     """With a round trip of 40 ms a leader must not step down before answers can have arrived.
     Found in the cell `register, all`, seed 1004."""
@@ -144,7 +145,7 @@ def test_a_wiped_az_forms_no_quorum_with_one_that_lags() -> None:
     Logs(1).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
     async def scenario(logs: Logs) -> None:
         last = await lead(logs.clients["u1"])
@@ -167,7 +168,7 @@ def test_a_wiped_az_is_readmitted_and_counts_again(seed: int) -> None:
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_a_second_loss_while_one_is_wiped_blocks(seed: int) -> None:
     """While a second AZ is down, the wiped one is not readmitted, as the members record that would
     do that can't be committed: it neither votes nor leads, and appends wait."""
@@ -216,7 +217,7 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
     Logs(3).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(1, 6))
 @pytest.mark.parametrize("size", [0, BUSY_BYTES])
 def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
     """Two writers contend while AZs are killed, cut off, wiped or lose power: every acknowledged
@@ -252,8 +253,8 @@ def test_any_faults_one_az_at_a_time(seed: int, size: int) -> None:
 
     async def scenario(logs: Logs) -> None:
         writers = [asyncio.ensure_future(write(logs, f"u{i}")) for i in (1, 3)]
-        await logs.lose_azs(rng, 12, ["kill", "wipe", "cut", "power", "half"])
-        await asyncio.sleep(2)
+        await logs.lose_azs(rng, amount(3, 12), ["kill", "wipe", "cut", "power", "half"])
+        await asyncio.sleep(amount(1, 2))
         for writer in writers:
             writer.cancel()
         await asyncio.gather(*writers, return_exceptions=True)
@@ -295,7 +296,8 @@ def test_an_az_gets_its_last_record_again_if_that_was_damaged() -> None:
     Logs(1).run(scenario)
 
 
-def test_a_flipped_bit_is_detected_logged_and_survived() -> None:
+@pytest.mark.parametrize("seed", seeds(4))
+def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
     """A bit flip on an AZ's disk is detected and logged when the AZ starts; no entry is lost."""
 
     async def scenario(logs: Logs) -> None:
@@ -314,8 +316,7 @@ def test_a_flipped_bit_is_detected_logged_and_survived() -> None:
         reports = [line for line in logs.lines if "is damaged" in line]
         assert len(reports) == 3, logs.lines
 
-    for seed in range(20):
-        Logs(seed).run(scenario)
+    Logs(seed).run(scenario)
 
 
 @pytest.mark.parametrize("free", range(440, 560, 15))
@@ -395,7 +396,7 @@ def test_garbage_closes_only_its_own_connection() -> None:
     Logs(9).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_what_is_lost_one_way_is_not_waited_for(seed: int) -> None:
     """Most segments from a client to the AZs are lost, and none in the other direction. After
     healing the client is answered within a second, without waiting for TCP to retransmit. Found in

@@ -13,6 +13,7 @@ from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.messages import ENTRIES, Base, Record
 from targets.memorydb_py.log.storage.index import Latest
 from targets.memorydb_py.log.store import Store
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 
@@ -76,7 +77,7 @@ async def check(store: Store, terms: dict[int, int]) -> None:
             assert each.index.term_at(index) == terms[index]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_tail_is_cut_off_while_the_log_is_trimmed(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -161,9 +161,9 @@ MUTANTS = {
         "Segments.begin",
         "if self._torn:\n    self._mend()",
         "pass",
-        f"{DISKS}::test_a_disk_that_fails",
+        f"{DISKS}::test_a_partial_write",
     ),
-    "comes-back": Mutant(
+    "truncated-segment-returns": Mutant(
         "Store.truncate",
         "await segments.sync_names()",
         "None",

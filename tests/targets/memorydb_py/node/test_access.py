@@ -6,6 +6,7 @@ import random
 import shlex
 
 import hiredis
+import pytest
 
 from targets.engine.permissions import CATEGORIES, categories_of, uses
 from targets.engine.served import served_by
@@ -14,6 +15,7 @@ from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.commands import COMMANDS
 from tests.support.command_shapes import SHAPES, Shapes
+from tests.support.exploration import amount
 from tests.support.live import Redis
 from tests.targets.memorydb_py.node.test_commands_beside_redis import NOT_OF_REDIS, port
 from tests.targets.memorydb_py.shards import CLOSED, Shards
@@ -45,6 +47,7 @@ def commands(rng, count):
             yield spec, command
 
 
+@pytest.mark.real
 def test_categories_are_those_of_redis(port):
     redis, wrong = Redis(port), {}
     for name, spec in TABLE.items():
@@ -56,6 +59,7 @@ def test_categories_are_those_of_redis(port):
     assert not wrong
 
 
+@pytest.mark.real
 def test_what_commands_do_to_their_keys_is_as_in_redis(port):
     redis, wrong = Redis(port), {}
     for spec, command in commands(random.Random(1), 3000):
@@ -67,10 +71,12 @@ def test_what_commands_do_to_their_keys_is_as_in_redis(port):
     assert not wrong
 
 
+@pytest.mark.real
 def test_random_rules_allow_what_they_allow_in_redis(port):
     redis, rng, users = Redis(port), random.Random(2), Users(TABLE)
     allowed = refused = 0
-    for _ in range(300):
+    rounds = amount(60)
+    for _ in range(rounds):
         rules = [r.replace("|", " ") if r[0] == "(" else r for r in rng.choices(RULES, k=3)]
         rules = [rule.encode() for rule in rules]
         theirs = asked(redis, "ACL", "SETUSER", "u", *rules)
@@ -87,7 +93,7 @@ def test_random_rules_allow_what_they_allow_in_redis(port):
             assert may == (user.denial(spec, command) is None), (user.line(), command)
             allowed, refused = allowed + may, refused + (not may)
     redis.close()
-    assert min(allowed, refused) > 500
+    assert min(allowed, refused) > rounds * 5 / 3
 
 
 DIALOGUE = """
@@ -126,6 +132,7 @@ DIALOGUE = """
 """
 
 
+@pytest.mark.real
 def test_a_dialogue_is_as_with_redis(port):
     lines = [shlex.split(line) for line in DIALOGUE.strip().split("\n")]
     redis = Redis(port)

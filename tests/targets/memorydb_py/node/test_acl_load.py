@@ -10,6 +10,7 @@ import pytest
 import harness
 from harness.bench import servers
 from targets.memorydb_py.node.restricted import DIGEST, RESTRICTED
+from tests.support.exploration import soak
 from tests.support.live import Redis, redis_server
 from tests.targets.memorydb_py.shards import CLOSED, LONG, SHORT, Shards
 
@@ -137,7 +138,7 @@ def observed(port, path):
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("answers_as", "version"), [("redis-7.0", "redis-7.0"), ("valkey-8.0", "valkey-9.1")]
+    ("answers_as", "version"), [("redis-7.0", "redis-7.0"), soak("valkey-8.0", "valkey-9.1")]
 )
 def test_it_treats_files_and_connections_as_a_live_server_does(tmp_path, answers_as, version):
     path = tmp_path / "users.acl"

@@ -16,6 +16,7 @@ from harness.simulation.delays import Delays
 from targets.engine.resp import RequestParser, pack
 from targets.servers import session
 from targets.servers.session import UNSENT_BYTES_MAX
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, Shards
 
@@ -120,7 +121,7 @@ def test_invalid_commands_get_the_errors_of_redis() -> None:
     Shards(2).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_a_node_survives_arbitrary_input(seed: int) -> None:
     """Random bytes, incomplete frames, disconnections, random commands: other clients are served
     throughout."""

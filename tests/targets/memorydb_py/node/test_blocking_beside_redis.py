@@ -79,8 +79,10 @@ def of_redis(port: int, setup: str, blocking: str, then: str) -> list[Any]:
     other.call("FLUSHALL")
     for words in commands(setup):
         other.call(*words)
+    client_id = str(parsed(blocked.call("CLIENT", "ID")))
     blocked.send(*commands(blocking)[0])
-    time.sleep(0.1)
+    while b"cmd=client|id" in other.call("CLIENT", "LIST", "ID", client_id):
+        time.sleep(0.001)  # until Redis has executed the blocking command
     replies = [parsed(other.call(*words)) for words in commands(then)]
     blocked._socket.settimeout(WAIT_S)
     try:
@@ -104,6 +106,7 @@ async def of_node(shards: Shards, setup: str, blocking: str, then: str) -> list[
 
 
 @pytest.mark.parametrize("name", CASES)
+@pytest.mark.real
 def test_blocked_clients_get_what_redis_gives(port: int, name: str) -> None:
     expected = of_redis(port, *CASES[name])
     got: list[Any] = []

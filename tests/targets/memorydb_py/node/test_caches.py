@@ -7,8 +7,9 @@ import random
 
 import pytest
 
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Cluster, keys_in
-from tests.targets.memorydb_py.shards import QUIET, ROUNDS, SHORT, Shards
+from tests.targets.memorydb_py.shards import QUIET, SHORT, Shards
 
 FORGET_ALL = [b"invalidate", None]
 
@@ -88,7 +89,7 @@ def test_what_a_transaction_reads_after_its_own_write_is_tracked_with_noloop():
     Shards(5).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(ROUNDS))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_after_any_reply_a_cache_has_nothing_that_was_replaced_before_its_command(seed):
     """Reads and writes of each way overlap. Values grow, so a smaller one is an older one."""
     rng, keys = random.Random(seed), ["{t}a", "{t}b", "{t}c"]

@@ -146,6 +146,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
         yield number
 
 
+@pytest.mark.real
 def test_the_servers_command_table_matches_redis(port: int) -> None:
     """Arity and flags equal those in COMMAND INFO."""
     redis = Redis(port)
@@ -164,6 +165,7 @@ def test_the_servers_command_table_matches_redis(port: int) -> None:
     assert not wrong, "\n".join(map(repr, wrong))
 
 
+@pytest.mark.real
 def test_the_servers_replies_match_redis(port: int) -> None:
     ours: list[tuple[str, Any]] = []
 

@@ -19,6 +19,7 @@ from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.election import Election
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import AZS, CLOSED, LONG, QUIET, ROUNDS, SHORT, Shards
 
 LEASE_MS, BACKOFF_MS = 300, 500
@@ -104,7 +105,7 @@ def test_a_primary_whose_append_is_refused_starts_anew() -> None:
     Shards(22).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_a_definite_error_means_that_nothing_was_done(seed: int) -> None:
     """Over repeated demotions every write is acknowledged and committed, refused and not executed,
     or of unknown outcome."""
@@ -118,18 +119,20 @@ def test_a_definite_error_means_that_nothing_was_done(seed: int) -> None:
                 talk = await shards.connect(rng.choice(shards.names))
                 replies[key] = await talk.ask(f"SET {key} 1", within=3)
                 talk.close()
+                await asyncio.sleep(rng.random() * 0.01)
             except OSError:
                 await asyncio.sleep(0.01)
 
     async def scenario(shards: Shards) -> None:
         writers = [asyncio.create_task(writer(shards, f"w{i}")) for i in range(3)]
-        for _ in range(ROUNDS):
+        for round in range(ROUNDS):
             await asyncio.sleep(rng.random() * 0.3)
             primary = await shards.primary()
             shards.cut_from_log(primary)
-            await asyncio.sleep(rng.random())
+            # The first partition outlasts the lease, so that some outcomes are unknown.
+            await asyncio.sleep(rng.random() if round else 2)
             shards.release()
-        await asyncio.sleep(3)
+        await asyncio.sleep(1)
         for each in writers:
             each.cancel()
         await asyncio.sleep(2)
@@ -351,7 +354,8 @@ def test_who_has_observed_nothing_waits_a_whole_backoff(fresh: bool) -> None:
     Shards(28, options=SHORT | {"backoff-ms": "520"}).run(scenario)
 
 
-def test_the_first_primary_of_a_shard_waits_for_no_lease() -> None:
+@pytest.mark.parametrize("seed", seeds(4))
+def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
     """While the log is empty, nobody can hold one. Of those that campaign at once, one leads."""
 
     async def scenario(shards: Shards) -> None:
@@ -368,8 +372,7 @@ def test_the_first_primary_of_a_shard_waits_for_no_lease() -> None:
         assert len(shards.roles("primary")) == 1
         assert not watch.done()
 
-    for seed in range(20):
-        Shards(seed, options=SHORT).run(scenario, begin=False)
+    Shards(seed, options=SHORT).run(scenario, begin=False)
 
 
 def test_a_replica_that_starts_while_the_primary_is_silent_waits_too() -> None:

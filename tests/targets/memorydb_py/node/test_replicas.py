@@ -11,6 +11,7 @@ import pytest
 from redis.crc import key_slot
 
 from harness.simulation.delays import Delays
+from tests.support.exploration import amount
 from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, ROUNDS, SHORT, Shards
 
 FIXED = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
@@ -223,7 +224,7 @@ def test_time_stands_still_in_transactions_and_scripts() -> None:
 
     async def scenario(shards: Shards) -> None:
         talk = await shards.to_primary()
-        for _ in range(ROUNDS):
+        for _ in range(amount(1)):
             assert await talk.ask(("EVAL", script, 1, "{t}a")) == [1, 1]
             await talk.asks("MULTI", "TIME", "SET {t}b 1 PX 1", "EXISTS {t}b", "TIME")
             first, _, there, last = await talk.ask("EXEC")

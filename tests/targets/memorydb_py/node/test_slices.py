@@ -15,12 +15,17 @@ from targets.memorydb_py.node.expiry import (
     EXPIRED_IN_AN_ENTRY,
 )
 from targets.memorydb_py.node.lease import LONG_WORK, SPARE_MS, WORK_MS
+from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.node.test_leases import only_one_serves
-from tests.targets.memorydb_py.shards import ROUNDS, SHORT, Shards
+from tests.targets.memorydb_py.shards import ROUNDS, SHORT, Shards, Talk
 
 FIXED = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
 ANNOUNCED = ("EVAL", "for i = 1, 10 do end return 1", 0)
+
+
+async def replies_of(talk: Talk, count: int) -> list[Any]:
+    return [await talk.reply() for _ in range(count)]
 
 
 async def worst_ms(shards: Shards, during: asyncio.Future[Any]) -> float:
@@ -40,9 +45,9 @@ def test_a_long_pipeline_delays_nobody(command: str) -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
         talk = await shards.connect(primary)
-        count = 8000
+        count = amount(3000, 8000)
         talk.send(*[command] * count)
-        replies = asyncio.gather(*(talk.reply() for _ in range(count)))
+        replies = asyncio.ensure_future(replies_of(talk, count))
         assert await worst_ms(shards, replies) < 40
         assert replies.result() == [[] if "LRANGE" in command else replies.result()[0]] * count
         assert len(shards.roles("primary from")) == 1
@@ -61,7 +66,7 @@ def test_a_pipeline_puts_no_more_into_the_log_than_it_soon_takes() -> None:
         )
         count = 3000
         talk.send(*[("EVALSHA", sha, 1, "{t}a")] * count)
-        replies = asyncio.gather(*(talk.reply() for _ in range(count)))
+        replies = asyncio.ensure_future(replies_of(talk, count))
         assert await worst_ms(shards, replies) < 300
         assert replies.result() == [b"OK"] * count
         assert len(shards.roles("primary from")) == 1
@@ -114,7 +119,7 @@ def test_many_clients_share_a_turn() -> None:
         talks = [await shards.connect(primary) for _ in range(100)]
         for talk in talks:
             talk.send(*["GET {t}a"] * 100)
-        replies = asyncio.gather(*(talk.reply() for talk in talks for _ in range(100)))
+        replies = asyncio.gather(*(replies_of(talk, 100) for talk in talks))
         assert await worst_ms(shards, replies) < 150
 
     Shards("clients", options=SHORT, delays=FIXED).run(scenario)
@@ -306,7 +311,7 @@ def test_the_first_lease_is_as_long_as_its_own_node_says() -> None:
     Shards("options", options=SHORT, delays=FIXED).run(scenario)
 
 
-@pytest.mark.parametrize("ppm", [0, 190_000])
+@pytest.mark.parametrize("ppm", [soak(0), 190_000])
 def test_a_shorter_promise_binds_before_it_is_sent(ppm: int) -> None:
     """A replica that has observed a short renewal waits no longer than for that one, even if the
     primary has not learned of its commit."""
@@ -324,7 +329,9 @@ def test_a_shorter_promise_binds_before_it_is_sent(ppm: int) -> None:
             shards.hold(primary)  # it sends, and does not learn what is committed
             await asyncio.sleep((0.1, 0.3, 0.6)[i % 3])
             shards.cut_from_log(primary)
-            await asyncio.sleep(12)
+            async with asyncio.timeout(12):
+                while shards.serving() in ([], [primary]):
+                    await asyncio.sleep(0.01)
             shards.release()
             await shards.settled()
             talk.close()

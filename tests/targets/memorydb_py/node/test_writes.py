@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Collection
 from typing import Any
 
 import hiredis
@@ -17,6 +18,7 @@ from targets.engine.table import find
 from targets.memorydb_py.node.tracker import Tracker
 from tests.support.command_shapes import SHAPES, Shapes
 from tests.support.engine import execute
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, SHORT, Shards, Talk
 
 SOON = 0.05  # a reply that waits for no commit arrives within it
@@ -97,7 +99,7 @@ def _in_slot(word: str) -> str:
     return f"{{t}}{word}" if is_key else word
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_transaction_or_script_is_there_whole_or_not_at_all(seed: int) -> None:
     """Each is one entry of the log, so a failover preserves all of its writes or none."""
     script = "redis.call('SET', KEYS[1], ARGV[1]) redis.call('SET', KEYS[2], ARGV[1])"
@@ -185,11 +187,12 @@ MAKE = {
 }  # fmt: skip
 
 
-def _made() -> list[str]:
-    """Return the commands that create two keys of every type."""
+def _made(kinds: Collection[str] = MAKE) -> list[str]:
+    """Return the commands that create two keys of each kind."""
     return [
         command.replace("#", f"{{t}}{kind}{i}")
         for kind, commands in MAKE.items()
+        if kind in kinds
         for i in (1, 2)
         for command in commands
     ]
@@ -244,7 +247,7 @@ def test_a_command_waits_for_each_of_its_keys_and_for_no_other() -> None:
         known = find(COMMANDS, tuple(w.encode() for w in command))
         fill = await shards.connect(primary)
         await fill.ask("FLUSHALL")
-        await fill.asks(*_made())
+        await fill.asks(*_made({word[3] for word in command if word.startswith("{t}")}))
         await fill.ask("SET {t}other 1")
         shards.hold(primary)
         dirty = b"{t}other" if key is None else key

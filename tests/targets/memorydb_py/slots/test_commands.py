@@ -8,6 +8,7 @@ import socket
 import time
 from pathlib import Path
 
+import pytest
 import redis
 
 from tests.support.live import redis_server
@@ -44,6 +45,7 @@ def free_port() -> str:
         return str(found.getsockname()[1])
 
 
+@pytest.mark.real
 def test_moves_are_asked_for_as_in_valkey(tmp_path: Path) -> None:
     lines = [line.strip() for line in REFUSED.strip().splitlines()]
     ours: list[str] = []

@@ -10,6 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from targets.memorydb_py.slots.moves import Moves
+from tests.support.exploration import amount, seeds, soak
 from tests.targets.memorydb_py.clusters import Client, Cluster, Lost, keys_in
 from tests.targets.memorydb_py.logs import AZS
 
@@ -62,20 +63,21 @@ async def strike(cluster: Cluster, way: str, victim: str) -> None:
     cluster.release()
 
 
-# Every third combination; the others are soak tests.
+# The gate has each step and each fault once, on alternating sides; the others are soak tests.
 CASES = [
-    pytest.param(step, way, whose, marks=pytest.mark.soak if (i + j + k) % 3 else ())
+    (step, way, whose) if j == (i + 2) % 5 and k == i % 2 else soak(step, way, whose)
     for i, step in enumerate(STEPS)
     for j, way in enumerate(WAYS)
     for k, whose in enumerate(("source", "target"))
 ]
 
 
+@pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize(("step", "way", "whose"), CASES)
-def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str) -> None:
+def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str, seed: int) -> None:
     async def scenario(cluster: Cluster) -> None:
         keys = keys_in(*SLOTS, CLIENTS)
-        filler = keys_in(*SLOTS, 300, "filler")
+        filler = keys_in(*SLOTS, amount(100, 300), "filler")
         client = Client(cluster)
         for key in filler:
             assert await client.ask(f"SET {key} {key}") == b"OK"
@@ -89,6 +91,7 @@ def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str) -> N
                 try:
                     assert isinstance(await client.ask(f"RPUSH {key} {number}"), int)
                     acknowledged.append((key, b"%d" % number))
+                    await asyncio.sleep(0.01)
                 except Lost:
                     continue
 
@@ -100,6 +103,9 @@ def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str) -> N
         await strike(cluster, way, victim)
         owner = await cluster.agreed(*SLOTS)
         await asyncio.sleep(0.3)
+        async with asyncio.timeout(10):
+            while len(acknowledged) <= 300:
+                await asyncio.sleep(0.01)
         over = True
         await asyncio.gather(*clients)
         await cluster.settled()
@@ -110,8 +116,7 @@ def test_a_move_is_completed_or_taken_back(step: str, way: str, whose: str) -> N
         assert not [(k, v) for k, v in acknowledged if v not in lists[k]], "lost"
         for key in filler:
             assert await client.read(f"GET {key}") == key.encode()
-        assert len(acknowledged) > 300
         if step in ("commit", "own"):
             assert owner == "s2"
 
-    Cluster(f"{step} {way} {whose}").run(scenario)
+    Cluster(f"{step} {way} {whose} {seed}").run(scenario)

@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in
 
 KINDS = {
@@ -80,7 +81,7 @@ def test_keys_of_every_kind_are_changed(when: str) -> None:
     Cluster(2).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(1, 8))
 def test_clients_write_while_slots_move_there_and_back(seed: int) -> None:
     """Each client increments its own key: an acknowledged increment is kept and counted once."""
 

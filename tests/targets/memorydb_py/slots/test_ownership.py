@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from targets.memorydb_py.slots.hashing import SLOTS
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, from_text, to_text
+from tests.support.exploration import amount
 
 EDGES = [0, 1, 5460, 5461, SLOTS - 2, SLOTS - 1]
 # One slot at least of each stretch between edges: all slots would take seconds.
@@ -27,7 +28,7 @@ def among(ranges):
 steps = st.tuples(st.sampled_from(["add", "remove", "note"]), st.lists(ranges(), max_size=2))
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=amount(25))
 @given(st.lists(steps, max_size=6), st.lists(ranges(), min_size=1, max_size=2))
 def test_it_owns_what_it_took_and_did_not_give_away(steps, asked):
     slots, owned, moves = Ownership(), set(), {}

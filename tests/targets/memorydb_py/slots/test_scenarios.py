@@ -12,6 +12,7 @@ from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.lease import Lease
 from targets.memorydb_py.node.moving.imports import Imports
 from targets.memorydb_py.slots.hashing import SLOTS as SLOTS_IN_ALL
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import QUIET, SHORT
@@ -58,7 +59,7 @@ def test_slots_move_to_one_shard_only() -> None:
     Cluster(1, shards=3, nodes=3).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_move_is_taken_over_once(seed: int) -> None:
     """The target began anew while `Own` was not acknowledged, and then put old values back. The
     source's primary is cut off when it has sent `Commit`; the target's log is slow for 40 ms."""
@@ -121,7 +122,7 @@ def test_an_old_announcement_begins_no_move() -> None:
     Cluster(1).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_a_successor_finds_commit(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """The target's primary dies when it has noted the batch that ends with `Commit`, and not `Own`:
     its successor went on after that batch, and waited for ever."""

@@ -37,11 +37,11 @@ def served(tmp_path, use):
         host = RealHost("objects", address, {}, tmp_path)
         server = asyncio.create_task(serve_objects(host, objects, b"right"))
         try:
-            for _ in range(100):
+            while not server.done():
                 with contextlib.suppress(OSError):
                     await RemoteStore(lambda: address, b"right").names()
                     break
-                await asyncio.sleep(0.02)
+                await asyncio.sleep(0.002)
             await use(address, objects)
         finally:
             server.cancel()

@@ -20,6 +20,7 @@ from targets.memorydb_py.replay import check, checksum
 from targets.memorydb_py.snapshots import snapshot
 from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, position_of
 from tests.support.command_shapes import Shapes
+from tests.support.exploration import amount
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
@@ -32,15 +33,19 @@ def in_slot(word: str) -> str:
     return f"{{t}}{word}" if is_key else word
 
 
-async def fill(shards: Shards, count: int, seed: int = 0) -> None:
-    """Execute up to 4 x `count` random commands of every kind; most have no effect."""
+async def fill(shards: Shards, count: int, seed: int = 0, pipeline: int = 25) -> None:
+    """Execute up to 4 x `count` random commands of every kind; most have no effect. Pipelining
+    saves round trips, which are most of the cost of simulating them."""
     talk = await shards.to_primary()
     now_ms = shards.world.loop.now_ns // 1_000_000
     shapes = Shapes(random.Random(seed), lambda: now_ms)
+    commands = []
     for _ in range(4 * count):
         command = [in_slot(word) for word in shapes.draw()]
         if command[0].upper() not in ("FLUSHALL", "FLUSHDB") and "BLOCK" not in command:
-            await talk.ask(tuple(command))
+            commands.append(tuple(command))
+    for i in range(0, len(commands), pipeline):
+        await talk.asks(*commands[i : i + pipeline])
     await talk.ask("INCR {t}count")
 
 
@@ -68,7 +73,7 @@ def test_whatever_the_position_a_snapshot_and_the_rest_make_the_whole() -> None:
             talk = await shards.to_primary()
             for i in range(20):
                 await talk.asks("INCR {t}n", f"APPEND {{t}}s {i}", f"RPUSH {{t}}l {i}")
-            await fill(shards, 300, seed=round)
+            await fill(shards, 100, seed=round, pipeline=1)
         log = await shards.log()
         final = await whole(log, None, len(log))
         assert len(log) > 300
@@ -79,7 +84,7 @@ def test_whatever_the_position_a_snapshot_and_the_rest_make_the_whole() -> None:
                 if not isinstance(entry, entries.Control):
                     check(engine.apply(entry))
             running, at = checksum(batch, running), batch.id
-            if i % 7 == 0 or i > len(log) - 10:
+            if i % amount(100, 7) == 0 or i > len(log) - amount(3, 10):
                 made = snapshot.assemble(engine.rdb(), at, running, "n1", 1, b"")
                 found = snapshot.read(made.file)
                 assert found == made
@@ -318,7 +323,7 @@ def test_a_node_that_was_demoted_trusts_its_snapshots_under_load() -> None:
 
         writing = asyncio.create_task(write())
         for _ in range(4):
-            await asyncio.sleep(2)
+            await asyncio.sleep(amount(0.5, 2))
             primary = await shards.primary()
             shards.nodes[primary].shard.demote()
             await asyncio.sleep(1)

@@ -13,6 +13,7 @@ from targets.engine.rdb_file import Loader, assemble
 from targets.memorydb_py.log import inspect, store
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.snapshots.snapshot import FORMAT, position_of
+from tests.support.exploration import seeds
 from tests.targets.memorydb_py.log.test_interface import lead
 from tests.targets.memorydb_py.log.test_protocol import appended
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries
@@ -133,14 +134,17 @@ def test_what_is_not_committed_is_not_trimmed() -> None:
     Logs(71).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(30))
-def test_an_az_that_lacks_what_was_trimmed_begins_after_it(seed: int) -> None:
+@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("power_losses", [0, 8])
+@pytest.mark.parametrize("how", ["dead", "wiped", "alone"])
+def test_an_az_that_lacks_what_was_trimmed_begins_after_it(
+    how: str, power_losses: int, seed: int
+) -> None:
     """An AZ that was down, was wiped, or led on in isolation begins after the leader's base;
     entries that only it has are discarded."""
 
     async def scenario(logs: Logs) -> None:
         rng = random.Random(seed)
-        how = ("dead", "wiped", "alone")[seed % 3]
         last = await lead(logs.clients["u1"])
         last = await grow(logs, last, 5)
         away = logs.leader() if how == "alone" else rng.choice(AZS)
@@ -162,7 +166,7 @@ def test_an_az_that_lacks_what_was_trimmed_begins_after_it(seed: int) -> None:
         assert max([await kept_after(az) for az in AZS if az != away]) > 20
         logs.world.cut(())
         logs.start(away)
-        for _ in range(8 if seed > 2 else 0):  # it may lose power while it installs the base
+        for _ in range(power_losses):  # it may lose power while it installs the base
             await asyncio.sleep(rng.random() * 0.06)
             logs.world.power_off(logs.azs[away].machine)
             logs.start(away)
@@ -188,7 +192,7 @@ def test_an_az_that_lacks_what_was_trimmed_begins_after_it(seed: int) -> None:
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_base_replaces_all_that_contradicts_it(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
@@ -241,7 +245,7 @@ def test_a_base_replaces_all_that_contradicts_it(
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_power_is_lost_while_it_is_trimmed(seed: int) -> None:
     """No entry after the trimmed position is lost, whenever power fails."""
 
@@ -301,7 +305,7 @@ def test_an_append_that_was_trimmed_unacknowledged_is_refused() -> None:
     Logs(72).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", seeds(1, 16))
 def test_any_faults_while_it_is_trimmed(seed: int) -> None:
     """AZs are lost one at a time, in every way; each copy of the log still has every acknowledged
     entry after its beginning."""
@@ -495,7 +499,7 @@ def test_a_replica_that_began_with_a_snapshot_knows_who_leads() -> None:
     Shards(77, options=SHORT, objects=MemoryStore()).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_an_az_that_lags_behind_a_reader_does_not_tell_it_that_entries_are_missing(
     seed: int,
 ) -> None:
