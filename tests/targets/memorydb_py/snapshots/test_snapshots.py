@@ -20,7 +20,7 @@ from targets.memorydb_py.replay import check, checksum
 from targets.memorydb_py.snapshots import snapshot
 from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, position_of
 from tests.support.command_shapes import Shapes
-from tests.support.exploration import amount
+from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
@@ -150,7 +150,9 @@ def flipped(data: bytes, at: int) -> bytes:
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
 
 
-@pytest.mark.parametrize("what", BREAKS)
+@pytest.mark.parametrize(
+    "what", [w if w in ("position", "a byte of the data", "its end") else soak(w) for w in BREAKS]
+)
 def test_a_snapshot_that_was_corrupted_is_not_used(what: str) -> None:
     """An older one is restored instead, or the log is replayed from its beginning."""
 

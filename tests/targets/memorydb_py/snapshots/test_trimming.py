@@ -192,7 +192,7 @@ def test_an_az_that_lacks_what_was_trimmed_begins_after_it(
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", seeds(8, 40))
 def test_a_base_replaces_all_that_contradicts_it(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
@@ -245,7 +245,7 @@ def test_a_base_replaces_all_that_contradicts_it(
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("seed", seeds(12))
+@pytest.mark.parametrize("seed", seeds(4, 24))
 def test_power_is_lost_while_it_is_trimmed(seed: int) -> None:
     """No entry after the trimmed position is lost, whenever power fails."""
 
