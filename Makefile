@@ -15,9 +15,9 @@ CPUS := $(shell getconf _NPROCESSORS_ONLN)
 test: $(VENV)/installed-test
 	$(PYTEST) --numprocesses=$(CPUS) -m '(smoke or not (real or build)) and not soak'
 
-# Tests of real systems mostly wait, so there are two processes for each CPU.
+# Tests of real systems mostly wait, so there are more processes than CPUs.
 test-all: test
-	$(PYTEST) --numprocesses=$$((2 * $(CPUS))) -m '(real or build) and not (smoke or soak)'
+	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m '(real or build) and not (smoke or soak)'
 
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
 SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
@@ -74,7 +74,7 @@ $(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp
 $(VENV)/installed-test: $(VENV)/installed
 	@echo "installing what tests need"
 	@$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"]["test"], sep="\n")' >$(VENV)/test.txt
-	$(BIN)/python -m pip install --progress-bar off --requirement $(VENV)/test.txt
+	$(BIN)/python -m pip install --progress-bar off --no-compile --requirement $(VENV)/test.txt
 	@touch $@
 
 node_modules/installed: package.json

@@ -74,6 +74,7 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     assert told["code"] == 0 or "confirmed, sold" in str(told["output"]), told
 
 
+@pytest.mark.soak
 def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypatch) -> None:
     """Its driver sends commands by itself, and others than redis-py's."""
     found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],

@@ -192,6 +192,7 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     assert "the log of n1 vanished" in ran.out
 
 
+@pytest.mark.soak
 def test_the_reference_in_containers_of_somebody_else_is_audited(
     engine: Engine, tmp_path: Path
 ) -> None:

@@ -37,6 +37,7 @@ def test_memorydb_stays_linearizable_while_the_kernel_cuts_its_links(tmp_path: P
     assert differences(before, snapshot()) == {}
 
 
+@pytest.mark.soak
 def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
     """They have a password, as others may reach them."""
     ran = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",

@@ -97,6 +97,7 @@ def test_a_hunt_on_dask_finds_the_same_although_a_worker_is_killed(
     assert "reply-before-commit" in report.read_text()
 
 
+@pytest.mark.soak
 def test_a_hunt_whose_scheduler_dies_ends_with_a_word_and_goes_on(
     cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -66,6 +66,7 @@ def kill_while_it_opens(cluster: Cluster, az: str, rng: random.Random) -> str:
 
 
 @pytest.mark.timeout(60 + 90 * len(ROUNDS))
+@pytest.mark.soak
 def test_azs_are_killed_while_they_open_old_data(tmp_path: Path) -> None:
     left = {"old": 0, "new": 0, "both": 0}
     acknowledged = 0

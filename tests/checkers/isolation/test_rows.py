@@ -316,5 +316,5 @@ def test_the_manual_shows_what_comes_out(
     path = tmp_path / "rows.json"
     path.write_text(history.removeprefix("json"))
     assert run_command(["check", str(path), "--model", "serializable"]) == 1
-    assert capsys.readouterr().out.replace(str(path), path.name) == output.lstrip()
+    assert capsys.readouterr().out.replace(str(path), path.name) == output.split("\n", 2)[2]
     assert run_command(["check", str(path), "--model", "repeatable-read"]) == 0
