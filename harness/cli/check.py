@@ -281,7 +281,8 @@ class _Judging:
         assert subject is not None
         if self._several and not subject.ours and found.operations and subject.form.source:
             self.processes += filter(None, [subject.processes])
-        name = " + ".join(map(str, (path, *how.merge)))
+        others = how.merge if len(how.merge) < 2 else [f"{len(how.merge)} other files"]
+        name = " + ".join(map(str, (path, *others)))
         if self._report is not None:
             try:
                 _ = found.recorded.pairs  # the check itself may only have scanned the file
