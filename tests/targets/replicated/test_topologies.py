@@ -10,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from harness import campaign
 from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
+from harness.results import Run
+from harness.spec import Spec
 from harness.topology import slot_of
 from tests.conftest import require, server
 from tests.support import external_servers
@@ -184,11 +187,19 @@ def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
 
 def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
     """One of its nodes suffices; in the end nothing of the run is left there."""
+    # The clients use their first key until after the failover. It contains the name of the run's
+    # folder, and they are redirected only if it is in the shard that fails over.
+    names = (f"run{number}" for number in range(100))
+    made = Run(nothing_left / next(n for n in names if slot_of(f"harness:{n}:s0") < 16384 // 3))
+    failover = PlannedFault(
+        at_s=1.5, fault="server-failover", arguments={"to": "replica 1 of s1"}, until_s=4
+    )
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
-        results, recorded = with_fault(
-            nothing_left, "server-failover", {"to": "replica 1 of s1"}, 4, target="cluster",
-            time_limit_s=5, environment="external", addresses=addresses(ports[4:5]),
-        )  # fmt: skip
+        spec = Spec(target="cluster", workload="set", environment="external", rate=100,
+                    time_limit_s=5, addresses=addresses(ports[4:5]))  # fmt: skip
+        campaign.execute(spec, made, plan=Plan(faults=(failover,)))
+        results = campaign.judge(made).results
+        recorded = Recorded(read_history(made.history)[0])
         assert [ask(port, "DBSIZE") for port in ports] == [0] * 6
     assert results.valid is True, results.why
     assert len(primaries(recorded)) == 2
