@@ -79,15 +79,19 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
         verdict.why += mapping_hint(layout.unrecognized)
         return checked
     relevant = [its for its in layout.alternatives if its.affects_valid or not verdict.valid]
-    doubt = layout.unproven if verdict.valid is False else None
+    reason = layout.unproven if verdict.valid is False else None
+    if verdict.valid and layout.unchecked:
+        reason = f"no violation, but these are not checked: {', '.join(layout.unchecked)}"
     for tried, alternative in enumerate(relevant):
-        if doubt is None and (
+        if reason is None and (
             tried >= MAX_ALTERNATIVES or _differs(subject, judge, alternative, verdict)
         ):
-            doubt = alternative.reason
-    if doubt is None:
+            reason = alternative.reason
+    if reason is None:
         return checked
-    return dataclasses.replace(checked, verdict=Verdict(valid=UNKNOWN, why=f"not decided: {doubt}"))
+    return dataclasses.replace(
+        checked, verdict=Verdict(valid=UNKNOWN, why=f"not decided: {reason}")
+    )
 
 
 def _differs(

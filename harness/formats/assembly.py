@@ -230,7 +230,7 @@ class Assembly:
 
 
 def nil_reads_note(path: Path, count: int) -> list[str]:
-    """Return the note that so many reads of nil are ignored; nothing if there are none."""
+    """Return a note that counts the ignored reads of nil; nothing if there are none."""
     reads = "1 read of nil is" if count == 1 else f"{count} reads of nil are"
     advice = "pass --nil-is-a-value if nil means that there was no value"
     return [f"{path}: {reads} ignored, as in Knossos; {advice}"] if count else []

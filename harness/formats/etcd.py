@@ -1,7 +1,8 @@
 """Translates the operations.json of etcd's robustness tests to reads and writes of keys.
 
 The models know values but not etcd's revisions, conditions or leases. The translation therefore
-drops observations that depend on those, which cannot cause a false positive, and reports them.
+drops observations that depend on those, which cannot cause a false positive. Because they
+could hide a violation, such a history is invalid or unknown, but never valid.
 """
 
 from __future__ import annotations
@@ -32,8 +33,7 @@ def translate(source: Source) -> None:
     source.lines = [line for line, _ in found]
     source.records = [record for _, record in found]
     source.notes.append("etcd's requests are read as transactions; revisions are not checked")
-    if translator.unchecked:
-        source.warnings.append(f"not checked: {', '.join(sorted(translator.unchecked))}")
+    source.unchecked = sorted(translator.unchecked)
     if "leases" in translator.unchecked:  # a key may vanish with its lease, at any time
         for record in source.records:
             record["steps"] = [s for s in record["steps"] if s[0] != "r" or s[2] is not None]

@@ -83,6 +83,7 @@ class Layout(msgspec.Struct, kw_only=True):
         unrecognized: The ignored fields whose names mean nothing to the reader.
         alternatives: Other plausible ways to read the file.
         unproven: If set, the reason why a violation in this history would not be a proof.
+        unchecked: What the file records but no model checks. The history is then never valid.
         final_reads: The invocation indices of the operations that the file marks as final.
     """
 
@@ -93,6 +94,7 @@ class Layout(msgspec.Struct, kw_only=True):
     unrecognized: list[str] = []
     alternatives: list[Alternative] = []
     unproven: str | None = None
+    unchecked: list[str] = []
     final_reads: frozenset[int] = frozenset()
 
 
@@ -119,6 +121,7 @@ class Source:
         is_table: The contents are the text of cells.
         decimal_comma: Times may have a comma in place of the decimal point.
         operations: Names for numbered operations that follow from the shape of the file.
+        unchecked: What the file records but the records leave out.
     """
 
     path: Path
@@ -130,4 +133,4 @@ class Source:
     decimal_comma: bool = False
     operations: Mapping[str, str] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
+    unchecked: list[str] = field(default_factory=list)

@@ -59,7 +59,8 @@ def describe(fields: FieldMap, layout: Layout) -> None:
     alternatives, warnings = suspects.examine(fields)
     layout.keyed, layout.timed = fields.keyed, fields.timed
     layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
-    layout.warnings[:0] = [f"{source.path}: {why}" for why in (*source.warnings, *warnings)]
+    layout.warnings[:0] = [f"{source.path}: {why}" for why in warnings]
+    layout.unchecked = sorted({*layout.unchecked, *source.unchecked})
     layout.unrecognized = list(dict.fromkeys((*fields.unrecognized, *layout.unrecognized)))
     layout.alternatives = list(dict.fromkeys((*alternatives, *layout.alternatives)))
 

@@ -301,9 +301,10 @@ def etcd_get(at, value, revision=0):
         ([etcd_put(20, "b"), etcd_get(30, "b")], 0, ""),
         ([etcd_put(20, "b"), etcd_get(30, "a")], 1, ""),
         ([etcd_get(30, None)], 1, ""),
+        ([etcd_put(20, "b", lease=7), etcd_get(30, "a")], 1, ""),
         ([etcd_put(20, "b", error="timeout"), etcd_get(30, "a"), etcd_get(40, "b")], 0, ""),
-        ([etcd_put(20, "b"), etcd_get(30, "a", revision=2)], 0, "reads of past revisions"),
-        ([etcd_put(20, "b", lease=7), etcd_get(30, None)], 0, "not checked: leases"),
+        ([etcd_put(20, "b"), etcd_get(30, "a", revision=2)], 2, "reads of past revisions"),
+        ([etcd_put(20, "b", lease=7), etcd_get(30, None)], 2, "not checked: leases"),
     ],
 )
 def test_etcds_operations(check, later, code, warning):
