@@ -10,8 +10,9 @@ import pytest
 from harness import campaign
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.extensions.lying_waits import LIES
-from tests.support.exploration import soak
+from tests.extensions.lying_waits import LIES, Told
+from tests.support.exploration import seeds, soak
+from tests.support.scripted import simulate
 
 OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 
@@ -19,18 +20,44 @@ OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas forget")
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in LIES])
-def test_a_lie_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_a_lie_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, seed: int
+) -> None:
     told = LIES[name]
+
+    def violated() -> dict[str, str]:
+        claims = simulate(
+            tmp_path, *told.faults, operations=told.operations, workload=told.workload, seed=seed,
+            time_limit_s=told.time_limit_s, concurrency=20, options=OPTIONS,
+        ).results.claims  # fmt: skip
+        return {name: each.why for name, each in claims.items() if each.valid is False}
+
+    assert not violated()
+    told.lie(monkeypatch)
+    assert told.claim in violated()
+
+
+def is_found_by_a_generated_run(folder: Path, told: Told, seed: int) -> bool:
     spec = Spec(
-        target="memorydb", environment="simulated", workload=told.workload, seed=told.seed,
-        time_limit_s=3, rate=150.0, concurrency=20, options=OPTIONS, nemesis=told.nemesis,
-        interval_s=None if told.nemesis == "none" else 0.8,
+        target="memorydb", environment="simulated", workload=told.workload, seed=seed,
+        time_limit_s=3, rate=150.0, concurrency=20, options=OPTIONS,
+        nemesis=",".join(each.fault for each in told.faults) or "none",
+        interval_s=0.8 if told.faults else None,
     )  # fmt: skip
-    run = plan_run(tmp_path, spec.directory_name)
-    with monkeypatch.context() as patch:
+    run = plan_run(folder, spec.directory_name)
+    with pytest.MonkeyPatch.context() as patch:
         told.lie(patch)
         campaign.execute(spec, run)
-    claims = campaign.judge(run).results.claims
-    invalid = {name for name, verdict in claims.items() if verdict.judged and not verdict.valid}
-    assert told.claims & invalid, {name: verdict.why for name, verdict in claims.items()}
+    return campaign.judge(run).results.claims[told.claim].valid is False
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", seeds(1, nightly=1))
+@pytest.mark.parametrize("name", [name for name in LIES if name != "replicas forget"])
+def test_generated_operations_find_a_lie(tmp_path: Path, name: str, seed: int) -> None:
+    """A random search. In 2 to 7 measured runs for each bug, the lowest hit rate was 2 of 7 ("LMOVE
+    wakes nobody"), at which 30 runs miss less than once in 20,000 nights. "replicas forget" was
+    found in 0 of 7 runs, which justifies no bound, so only its script tests it."""
+    assert any(is_found_by_a_generated_run(tmp_path, LIES[name], seed + n) for n in range(30))

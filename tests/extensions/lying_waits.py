@@ -8,8 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+import msgspec
 import pytest
 
+from harness.history.dialogues import ANSWER, HANG_UP, KEYS, PAUSE, REPLICA, Step
+from harness.history.record import PlannedFault, PlannedOperation
+from harness.workloads.dialogue_drawing import LEFT_MS
+from harness.workloads.queue import ABORTED, ELEMENTS_A_KEY, LEAVES_EVERY
+from harness.workloads.wait import GREEDY, WITH_WAIT
 from targets.engine import keys, lists
 from targets.engine.protocol import Blocked, Context, Outcome
 from targets.engine.python import PythonEngine
@@ -20,9 +26,11 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.waits import Waits
 from targets.servers.transactions import Transactions
+from tests.support.scripted import fault, operation
 
 Patch = pytest.MonkeyPatch
 Lie = Callable[[Patch], None]
+REFUSED_EVERY = 50  # writes
 
 
 def the_last_one_is_served_first(patch: Patch) -> None:
@@ -122,12 +130,12 @@ def an_aborted_transaction_is_executed(patch: Patch) -> None:
 
 
 def what_was_done_is_refused(patch: Patch) -> None:
-    """Each fiftieth write is answered by TRYAGAIN."""
+    """Some writes are executed, but their reply is TRYAGAIN."""
     right, count = Execution.answer, [0]
 
     def answer(self: Execution, session: Any, reply: Any, outcome: Any, after: int = 0) -> None:
         count[0] += bool(outcome.effects)
-        lies = outcome.effects and count[0] % 50 == 0
+        lies = outcome.effects and count[0] % REFUSED_EVERY == 0
         right(self, session, TRYAGAIN if lies else reply, outcome, after)
 
     patch.setattr(Execution, "answer", answer)
@@ -173,33 +181,143 @@ def wait_counts_the_primary(patch: Patch) -> None:
     patch.setattr(Waits, "reached", lambda self, position: right(self, position) + 1)
 
 
+def blocked_pops(pop: str, push: str) -> list[PlannedOperation]:
+    """Return pops that block on separate queues, and a push to each queue before they time out.
+
+    The workload varies a pop by its index in the history: it adds a second key, uses a target of
+    the wrong type, or disconnects after 100 ms. Consecutive pops cover all of these variants. The
+    two `waiting` operations show which clients have disconnected before the pushes."""
+    keys = range(LEAVES_EVERY)
+    return [
+        *(operation(0.1, key, "pop", [key, None], how=pop) for key in keys),
+        *(operation(at_s, len(keys), "waiting", [0, None]) for at_s in (0.16, 0.22)),
+        *(
+            operation(0.24, len(keys) + 1 + key, "push", [key, key * ELEMENTS_A_KEY], how=push)
+            for key in keys
+        ),
+    ]
+
+
+def two_waiters(pop: str, push: str) -> list[PlannedOperation]:
+    """Return two pops that block on one queue in a known order, and one push."""
+    return [
+        operation(0.1, 0, "pop", [0, None], how=pop),
+        operation(0.16, 1, "waiting", [0, None]),
+        operation(0.18, 2, "pop", [0, None], how=pop),
+        operation(0.24, 3, "push", [0, 1], how=push),
+    ]
+
+
+def pending_entry(f: str, value: Any, how: str | None = None) -> list[PlannedOperation]:
+    """Return the delivery of entry 1 to a consumer, and then an operation on that entry."""
+    return [
+        operation(0.1, 0, "push", [0, 1], how="XADD"),
+        operation(0.1, 0, "pop", [0, None], how="c0"),
+        operation(0.1, 0, f, [0, value], how=how),
+    ]
+
+
+def touched_key(how: str) -> list[PlannedOperation]:
+    """Return a SET with a TTL, a write that must keep the TTL, and a read after the expiry."""
+    return [
+        operation(0.1, 0, "set", [0, 1500]),
+        operation(0.1, 0, "touch", [0, None], how=how),
+        operation(1.9, 0, "read", [0, None]),
+    ]
+
+
+def writes(*values: int) -> list[PlannedOperation]:
+    """Return consecutive writes, each in a pipeline with WAIT. An odd value waits for all replicas,
+    and `GREEDY - 1` for one more than there are."""
+    return [operation(0.1, 0, "write", [0, value], how=WITH_WAIT) for value in values]
+
+
+def dialogue(*steps: Step) -> list[PlannedOperation]:
+    return [operation(0.1, 0, "dialogue", [0, msgspec.json.decode(msgspec.json.encode(steps))])]
+
+
+KEY = KEYS[0]
+PUSH_AFTER_DISCONNECT = dialogue(
+    Step("a", [["BLPOP", KEY, "0.4"]], 20),
+    Step("a", [[HANG_UP]], LEFT_MS),
+    Step("b", [["RPUSH", KEY, "w"]], ANSWER),
+    Step("b", [["LRANGE", KEY, "0", "-1"]], ANSWER),
+)
+EXPIRY_AT_REPLICA = dialogue(
+    Step("a", [["SET", KEY, "v", "PX", "1000000"]], ANSWER),
+    Step("a", [["APPEND", KEY, "w"]], ANSWER),
+    Step(PAUSE, [], 100),
+    Step(REPLICA, [["GET", KEY]], ANSWER),
+    Step(REPLICA, [["PEXPIRETIME", KEY]], ANSWER),
+)
+
+
 class Told(NamedTuple):
-    """A lie, and a run that notices it: at least one of the `claims` is invalid."""
+    """A bug, and a script that triggers it with any seed and makes `claim` invalid."""
 
     lie: Lie
     workload: str
-    claims: set[str]
-    seed: int = 0
-    nemesis: str = "none"
+    claim: str
+    operations: Sequence[PlannedOperation]
+    faults: Sequence[PlannedFault] = ()
+    time_limit_s: float = 0.6
 
 
 LIES: dict[str, Told] = {
-    "last first": Told(the_last_one_is_served_first, "queue", {"served"}),
-    "last consumer first": Told(the_last_one_is_served_first, "stream", {"served"}),
-    "first key only": Told(waits_for_the_first_key_only, "queue", {"served"}),
-    "LMOVE wakes nobody": Told(is_not_woken_by(b"LMOVE"), "queue", {"served"}),
-    "RENAMENX wakes nobody": Told(is_not_woken_by(b"RENAMENX"), "queue", {"served"}),
-    "scripts wake nobody": Told(is_not_woken_by(b"EVAL"), "queue", {"served"}, seed=2),
-    "served after they left": Told(those_who_left_are_served, "queue", {"kept"}, seed=1),
-    "element lost by WRONGTYPE": Told(a_refused_move_loses_the_element, "queue", {"queue"}),
-    "EXECABORT executes": Told(an_aborted_transaction_is_executed, "queue", {"replies"}),
-    "TRYAGAIN after execution": Told(what_was_done_is_refused, "queue", {"queue"}),
-    "XACK not logged": Told(is_not_logged(b"XACK"), "stream", {"log-audit"}),
-    "RENAME forgets": Told(a_renamed_key_lives_for_ever, "ttl", {"ttl"}),
-    "copies forget": Told(copies_forget_times_to_live, "ttl", {"ttl"}, nemesis="cut-and-kill"),
-    "WAIT in a pipeline": Told(wait_forgets_what_is_not_committed, "wait", {"replies"}),
-    "WAIT counts too many": Told(wait_counts_the_primary, "wait", {"replies"}),
-    "served after a hang-up": Told(those_who_left_pop, "dialogues", {"dialogues"}),
-    "replicas forget": Told(copies_forget_times_to_live, "dialogues", {"dialogues"}),
-    "XCLAIM not logged": Told(is_not_logged(b"XCLAIM"), "stream", {"log-audit"}),
-}
+    "last first": Told(
+        the_last_one_is_served_first, "queue", "served", two_waiters("BLPOP", "RPUSH")
+    ),
+    "last consumer first": Told(
+        the_last_one_is_served_first, "stream", "served", two_waiters("c1", "XADD")
+    ),
+    "first key only": Told(
+        waits_for_the_first_key_only, "queue", "served", blocked_pops("BLPOP", "RPUSH")
+    ),
+    "LMOVE wakes nobody": Told(
+        is_not_woken_by(b"LMOVE"), "queue", "served", blocked_pops("BLPOP", "LMOVE")
+    ),
+    "RENAMENX wakes nobody": Told(
+        is_not_woken_by(b"RENAMENX"), "queue", "served", blocked_pops("BLPOP", "RENAMENX")
+    ),
+    "scripts wake nobody": Told(
+        is_not_woken_by(b"EVAL"), "queue", "served", blocked_pops("BLPOP", "EVAL")
+    ),
+    "served after they left": Told(
+        those_who_left_are_served, "queue", "kept", blocked_pops("BLMOVE", "RPUSH")
+    ),
+    "element lost by WRONGTYPE": Told(
+        a_refused_move_loses_the_element, "queue", "queue", blocked_pops("BLMOVE", "RPUSH")
+    ),
+    "EXECABORT executes": Told(
+        an_aborted_transaction_is_executed, "queue", "replies",
+        [operation(0.1, 0, "push", [0, 1], how=ABORTED)],
+    ),
+    "TRYAGAIN after execution": Told(
+        what_was_done_is_refused, "queue", "queue",
+        [operation(0.1, 0, "push", [0, n], how="RPUSH") for n in range(REFUSED_EVERY)],
+        time_limit_s=1.5,
+    ),
+    "XACK not logged": Told(is_not_logged(b"XACK"), "stream", "log-audit", pending_entry("ack", 1)),
+    "XCLAIM not logged": Told(
+        is_not_logged(b"XCLAIM"), "stream", "log-audit",
+        pending_entry("claim", [1, "c2", None], how="XCLAIM"),
+    ),
+    "RENAME forgets": Told(
+        a_renamed_key_lives_for_ever, "ttl", "ttl", touched_key("RENAME"), time_limit_s=2
+    ),
+    "copies forget": Told(
+        copies_forget_times_to_live, "ttl", "ttl", touched_key("APPEND"),
+        faults=[fault("cut-and-kill", 0.3, 1.6, victim="primary")], time_limit_s=2,
+    ),
+    # The bug shows if the replicas have reported the entry before the write, as after a WAIT.
+    "WAIT in a pipeline": Told(
+        wait_forgets_what_is_not_committed, "wait", "replies", writes(1, 3, 5, 9, 11, 13)
+    ),
+    "WAIT counts too many": Told(wait_counts_the_primary, "wait", "replies", writes(GREEDY - 1)),
+    "served after a hang-up": Told(
+        those_who_left_pop, "dialogues", "dialogues", PUSH_AFTER_DISCONNECT
+    ),
+    "replicas forget": Told(
+        copies_forget_times_to_live, "dialogues", "dialogues", EXPIRY_AT_REPLICA
+    ),
+}  # fmt: skip
