@@ -87,14 +87,16 @@ def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Pat
     assert healed_s() > 3
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """The bug extends the lease by the delay of the last reply. That delay depends on when the last
-    renewal is sent, so the seed is fixed and the test asserts that the delay exceeds the margin."""
+    """The bug extends the lease by the delay of the last reply. A renewal is sent about 100 ms
+    after the cut begins, and the lease ends 360 ms after that. TCP retransmits the reply within
+    200 ms of the turn, so it is at least 100 ms late and still arrives during the lease."""
     turn = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
-                        arguments={"victim": "primary", "deaf_ms": 300})  # fmt: skip
-    given = {"plan": plan_file(tmp_path, turn), "time_limit_s": 1.8, "seed": 0,
+                        arguments={"victim": "primary", "deaf_ms": 220})  # fmt: skip
+    given = {"plan": plan_file(tmp_path, turn), "time_limit_s": 1.8, "seed": seed,
              "workload": "register", "keys": 20, "rate": 200, "concurrency": 80,
              "options": {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}}  # fmt: skip
     right = judged(tmp_path, **given)

@@ -19,6 +19,9 @@ from harness.judging.violations import violations
 from harness.results import Run, plan_run
 from harness.spec import Spec, World
 from harness.topology import Shard
+from tests.support.exploration import seeds
+from tests.support.fault_plans import plan_file
+from tests.support.scripted import fault, simulate
 
 
 @pytest.mark.parametrize(
@@ -154,12 +157,21 @@ def test_a_run_whose_operations_can_not_be_repeated_gets_smaller_too() -> None:
     assert part.spec.time_limit_s < 2
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 def test_a_run_becomes_smaller_and_shows_the_same(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
+    """The writes that the primary acknowledges while it is partitioned are lost. The resets are
+    irrelevant."""
+    plan = plan_file(
+        tmp_path,
+        fault("reset", 0.2, 0.3, victim="n2"),
+        fault("cut-and-kill", 0.7, 1.4, victim="primary"),
+        fault("reset", 2.2, 2.3, victim="n3"),
+    )
     spec = Spec(
-        target="memorydb", environment="simulated", nemesis="cut-and-kill,reset", seed=1, rate=100,
-        workload="set", bug="reply-before-commit", time_limit_s=5, interval_s=0.7, concurrency=8,
+        target="memorydb", environment="simulated", plan=plan, seed=seed, rate=200,
+        workload="set", bug="reply-before-commit", time_limit_s=2.5, concurrency=8,
         options={"lease-ms": "500", "backoff-ms": "800"},
     )  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
@@ -184,13 +196,13 @@ def test_a_run_becomes_smaller_and_shows_the_same(
     assert repeated == small.history.read_bytes()
 
 
-def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path) -> None:
+@pytest.mark.parametrize("seed", seeds(1))
+def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path, seed: int) -> None:
     """Else a bug would shrink to a run without the option that keeps the data."""
-    spec = Spec(target="redis-model", environment="simulated", nemesis="power-all", time_limit_s=3,
-                workload="set", rate=100, options={"appendonly": "no"}, seed=1)  # fmt: skip
-    run = Run(tmp_path / "run")
-    campaign.execute(spec, run)
-    judged = campaign.judge(run)
+    judged = simulate(
+        tmp_path, fault("power-all", 0.7, 1.0), target="redis-model", time_limit_s=2,
+        workload="set", rate=100, options={"appendonly": "no"}, seed=seed,
+    )  # fmt: skip
     assert violations(judged.results, judged.recorded)
     assert not proving(judged)
 

@@ -10,11 +10,14 @@ import pytest
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
+from harness.hunt.draws import Draws
 from harness.hunt.selftest import Task, hunt
+from harness.spec import Spec
 from targets.bugs import Bug, Logged, Planted, plant
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB
 from targets.replicated.redis_model.bugs import BUGS as OF_REDIS_MODEL
 from tests.support.exploration import seeds
+from tests.support.fault_plans import plan_file
 from tests.support.scripted import AZS, NODES, fault, operation, partition, simulate
 
 EVERY = {**OF_MEMORYDB, **OF_REDIS_MODEL}
@@ -123,19 +126,34 @@ def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: s
         simulate(tmp_path, target=target, bug=bug)
 
 
+@pytest.fixture(params=seeds(1))
+def scripted_hunt(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Task:
+    """A hunt for reads-not-held with one run, in which the primary is partitioned and killed."""
+    spec = Spec(
+        target="memorydb", environment="simulated", bug="reads-not-held", seed=request.param,
+        plan=plan_file(tmp_path, fault("cut-and-kill", 0.7, 1.0, victim="primary")),
+        time_limit_s=2.5, rate=200, keys=0, options={"lease-ms": "500", "backoff-ms": "800"},
+    )  # fmt: skip
+    specs = [spec]
+    monkeypatch.setattr(Draws, "next", lambda draws: specs.pop())
+    return Task("memorydb", "reads-not-held", request.param, 60.0, tmp_path)
+
+
 def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A bug whose own code failed was found, as no node served any more."""
     uncounted = OF_MEMORYDB["reads-not-held"]._replace(broken=lambda right, hit, *given: 0)
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
-    outcome = hunt(Task("memorydb", "reads-not-held", 0, 60.0, tmp_path))
+    outcome = hunt(scripted_hunt)
     assert (outcome.found, outcome.accused, outcome.hits) == (False, True, 0)
     assert "invalid, but not by the bug: harness run " in row(outcome)
 
 
 def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effects(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def harmless(right, hit, *given):
         hit()
@@ -145,22 +163,25 @@ def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effec
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", bug)
     take_out = plant(OF_MEMORYDB["reply-before-commit"], lambda: None)
     try:
-        outcome = hunt(Task("memorydb", "reads-not-held", 0, 60.0, tmp_path))
+        outcome = hunt(scripted_hunt)
     finally:
         take_out()
     assert (outcome.found, outcome.accused) == (False, True)
     assert outcome.hits > 0
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 def test_selftest_hunts_bugs_and_goes_on_where_it_ended(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
 ) -> None:
-    argv = ["selftest", "reply-before-commit", "--seed", "1", "--at-once", "1",
-            "--results", str(tmp_path)]  # fmt: skip
+    """A random search. A hunt begins with cut-and-kill, and its first run found this bug with 8 of
+    8 measured seeds, in at most 3.2 s of CPU time."""
+    argv = ["selftest", "reply-before-commit", "--seed", str(seed), "--at-once", "1",
+            "--budget", "60s", "--results", str(tmp_path)]  # fmt: skip
     assert run_command(argv) == 0
     row = capsys.readouterr().out.splitlines()[2]
     assert row.startswith("| `reply-before-commit` | yes | ")
-    outcomes = tmp_path / "selftest-memorydb-1" / "selftest.jsonl"
+    outcomes = tmp_path / f"selftest-memorydb-{seed}" / "selftest.jsonl"
     (hunt,) = map(json.loads, outcomes.read_text().splitlines())
     assert hunt["hits"] > 0
     assert "--bug reply-before-commit" in hunt["command"]

@@ -98,8 +98,10 @@ def test_a_lie_of_one_command_is_found(lie: str) -> None:
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
 @pytest.mark.parametrize("lie", LIES)
 def test_generated_commands_find_a_lie(lie: str, seed: int) -> None:
-    """Within a budget of 30 sessions, each with as many operations as a run of six seconds."""
-    sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(30))
+    """A random search, in sessions with as many operations as a run of six seconds. Each bug was
+    found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95% confidence, and
+    ten sessions miss it less than once in 2,000 nights."""
+    sessions = (world().run(operations(lying(lie), "redis 7.0", seed + n, 3000)) for n in range(10))
     assert any(unexplained(ops, "redis 7.0") for ops in sessions)
 
 
