@@ -7,7 +7,6 @@ import re
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,8 +20,10 @@ from harness.history.application_events import OthersSeen, TrafficSeen
 from harness.history.files import read_history
 from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.probes.others import Others
 from harness.results import plan_run
 from harness.spec import Spec
+from tests.support.conditions import wait_until
 from tests.support.daemon import redis_process
 from tests.support.live import redis_server
 
@@ -187,14 +188,24 @@ def test_what_a_user_may_not_ask_is_not_known(tmp_path: Path, denied: str, why: 
     assert results.claims["others"].why.startswith(told)
 
 
-def test_a_loss_is_told_where_others_only_read(tmp_path: Path, any_server: Path) -> None:
+def test_a_loss_is_told_where_others_only_read(
+    tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The server has no persistence, and is restarted: what it counts begins anew, too."""
     reserved = Ports()
     port = reserved.take()
     processes = [redis_process(any_server, tmp_path / "data", port)]
+    meet, client_lists = Others._meet, []
+
+    async def record_client_list(others: Others, node: str, listed: str) -> None:
+        await meet(others, node, listed)
+        client_lists.append(listed)
+
+    monkeypatch.setattr(Others, "_meet", record_client_list)
 
     def restart() -> None:
-        time.sleep(3)  # the run looks now and then who is connected
+        # The restart disconnects the reader, so the run must have polled CLIENT LIST before it.
+        wait_until(lambda: any("cmd=get" in listed.split() for listed in client_lists))
         processes[0].stop()
         processes.append(redis_process(any_server, tmp_path / "data", port))
 

@@ -15,6 +15,7 @@ from harness.bench import servers
 from targets.engine.resp import pack
 from targets.servers.front import AVAILABLE
 from tests.support.command_shapes import KEYS, SHAPES, Shapes
+from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 from tests.support.live import Redis
 
@@ -158,6 +159,7 @@ def test_the_front_answers_nothing_without_the_lease_and_drops_what_it_holds(res
         for az in server.processes[:3]:
             az.send_signal(signal.SIGSTOP)
         writer.send("SET", "a", "1")
+        # The lease expires by time alone. Polling would accept replies after its end.
         time.sleep(1.2)
         assert reader.call("GET", "b").startswith(b"-CLUSTERDOWN")
         assert writer.line() == b""
@@ -184,10 +186,7 @@ def test_one_reply_beyond_the_limit_of_a_client_ends_its_connection(resting, ser
     operator.call("SETRANGE", "a", "20000000", "v")
     operator.call("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
     slow.send("GET", "a")
-    deadline = time.monotonic() + 60
-    while b"connected_clients:1\r" not in operator.call("INFO", "clients"):
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    wait_until(lambda: b"connected_clients:1\r" in operator.call("INFO", "clients"))
 
 
 def test_a_node_with_clients_ends_without_a_word_of_the_core(resting, tmp_path):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -88,9 +87,12 @@ def test_a_failover_of_the_users_own_is_decided_without_the_old_primary(nothing_
     servers = Servers(nothing_left, server("redis-7.0"))
     old, new, third = (servers.ports.take() for _ in range(3))
 
+    def has_writes(port: int) -> bool:
+        return ask(port, "INFO", "commandstats").get("cmdstat_sadd", {}).get("calls", 0) >= 100
+
     def fail_over() -> None:
-        servers.wait(lambda port: ask(port, "DBSIZE"), old, "there are no clients")
-        time.sleep(1.5)
+        for port in (new, third):
+            servers.wait(has_writes, port, "the clients' writes do not reach a replica")
         servers.stop(old)
         ask(new, "REPLICAOF", "NO", "ONE")
         ask(third, "REPLICAOF", "127.0.0.1", new)

@@ -14,6 +14,7 @@ from targets.servers.front import AVAILABLE, Front
 from targets.servers.session import Session
 from targets.servers.statistics import Statistics
 from targets.servers.turns import SLICE_NS, Turns
+from tests.support.conditions import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")
 
@@ -46,7 +47,7 @@ class Server:
 
     def poll(self):
         """Handle what has come, within this turn of the loop."""
-        assert select.select([self.front.core], [], [], 5)[0]
+        assert select.select([self.front.core], [], [], TIMEOUT_S)[0]
         self.take(self.front.core.poll(self.may_answer), None)
 
 
@@ -85,7 +86,7 @@ def test_nothing_overtakes_a_request_that_waits_for_its_turn(pieces):
                 client.send(data)
                 server.poll()
             try:
-                assert await asyncio.wait_for(lines(client, 2), 5) == [b"+SET", b"+GET"]
+                assert await asyncio.wait_for(lines(client, 2), TIMEOUT_S) == [b"+SET", b"+GET"]
             finally:
                 for session in list(server.sessions):
                     session.abort()
