@@ -19,6 +19,8 @@ from tests.conftest import require
 from tests.support import dockerd, hosts
 from tests.support.conditions import PROGRESS
 
+WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
+
 
 @dataclass
 class Ran:
@@ -44,7 +46,8 @@ def harness(
     command: str = "run", timeout: float = 250,
 ) -> Ran:  # fmt: skip
     """Run the command line as a user does, with its results below a folder."""
-    argv = [*prefix, sys.executable, "-m", "harness", command, *options]
+    program = ("-P", WHOLE_PLAN) if "--plan" in options else ("-m", "harness")
+    argv = [*prefix, sys.executable, *program, command, *options]
     if command == "run":
         argv += ["--results", str(folder)]
     done = subprocess.run(

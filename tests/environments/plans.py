@@ -1,9 +1,11 @@
-"""Explicit fault plans for runs on real servers, so that no test depends on a seed."""
+"""Explicit fault plans for runs on real servers, so that no test depends on a seed.
+
+The times are those of `whole_plan.py`: they exclude the time that injecting and healing take.
+"""
 
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 from typing import Any
 
@@ -30,24 +32,14 @@ ARGUMENTS = {
     "partition-az": split("az", "az1", AZS[1:]),
     "partition-one-way": {"kind": "one-way", "grudge": {each: ["primary"] for each in REPLICAS}},
 }  # fmt: skip
-FIRST_S, LENGTH_S, GAP_S = 0.8, 0.9, 0.1
-# For each fault: the next begins late if this one is slow to heal, but never after the time limit.
-SLACK_S = 0.8
-
-
-def time_scale() -> float:
-    """Return the factor that stretches plans on an overloaded machine, where injecting a fault can
-    take longer than the fault is meant to last. It is 1 up to two runnable processes a CPU."""
-    return max(1.0, os.getloadavg()[0] / (2 * (os.cpu_count() or 1)))
+FIRST_S, LENGTH_S, GAP_S, LAST_S = 0.8, 0.9, 0.2, 0.8
 
 
 def planned(folder: Path, plan: list[dict[str, Any]], limit_s: float) -> tuple[str, ...]:
     """Write a plan to a folder; return the options of a short run that follows it."""
-    scale, file = time_scale(), folder / "plan.json"
-    scaled = [{**f, "at_s": scale * f["at_s"], "until_s": scale * f["until_s"]} for f in plan]
-    file.write_text(json.dumps(scaled))
-    return ("--plan", str(file), "--time-limit", f"{scale * limit_s:.1f}",
-            "--rate", f"{200 / scale:.0f}", "--seed", "1")  # fmt: skip
+    file = folder / "plan.json"
+    file.write_text(json.dumps(plan))
+    return "--plan", str(file), "--time-limit", f"{limit_s:.1f}", "--rate", "200", "--seed", "1"
 
 
 def in_turn(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str, ...]:
@@ -57,7 +49,7 @@ def in_turn(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str
         at_s = FIRST_S + i * (length_s + GAP_S)
         arguments = {"arguments": ARGUMENTS[fault]} if fault in ARGUMENTS else {}
         plan.append({"at_s": at_s, "until_s": at_s + length_s, "fault": fault, **arguments})
-    limit_s = FIRST_S + len(faults) * (length_s + GAP_S + SLACK_S)
+    limit_s = FIRST_S + len(faults) * (length_s + GAP_S) + LAST_S
     # Of all workloads, `set` needs the fewest operations for a verdict.
     return "--workload", "set", *planned(folder, plan, limit_s)
 
