@@ -26,6 +26,7 @@ from tests.support.external_servers import addresses, ask
 from tests.test_runs import DURABLE, run
 
 pytestmark = pytest.mark.real
+STALE_READS = {"element-stale-read", "observed-element-stale-read"}
 
 
 def with_fault(
@@ -113,8 +114,15 @@ def test_slots_move_while_clients_follow(nothing_left: Path, binary: str, moves:
         nothing_left, "move-slots", moved, 5, target="cluster", time_limit_s=5.5, rate=60,
         binary=str(server(binary)), options={"moves": moves},
     )  # fmt: skip
-    assert results.valid is True, results.why
-    assert results.claims["slots"].valid is True
+    failed = {name for name, claim in results.claims.items() if claim.valid is not True}
+    if moves == "atomic" and failed:
+        # Valkey pauses only writes at the source. Until the source learns that the target owns the
+        # slots, it serves reads that miss the first writes at the target.
+        assert failed <= {"set", "linearizable"}, results.why
+        assert results.claims["set"].evidence["violations_by_id"].keys() <= STALE_READS
+    else:
+        assert results.valid is True, results.why
+    assert results.claims["set"].evidence["lost"] == 0
     assert results.claims["coverage"].evidence["faults"]["move-slots"]["effective"] == 1
     followed = {p.done.redirected for p in recorded.pairs if p.done is not None}
     assert followed & {"ASK", "MOVED"}  # which of them depends on when a client asks
