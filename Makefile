@@ -21,13 +21,13 @@ test-all: test
 
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
 SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
-HUNT_FOR := 10m
+HUNT_FOR := 5m
 NIGHT := results/nightly-$(SEED)
 EXPLORE := HARNESS_SEED=$(SEED) $(BIN)/python -m
-EXPLORING := --dist=loadgroup --max-worker-restart=0 --numprocesses=$(CPUS) --hypothesis-seed=$(SEED)
+EXPLORING := --dist=loadgroup --max-worker-restart=0 --hypothesis-seed=$(SEED)
 nightly: $(VENV)/installed-test
 	@echo "seed $(SEED): make nightly SEED=$(SEED) repeats this run; its results are in $(NIGHT)"
-	@$(MAKE) --keep-going SEED=$(SEED) nightly-hunts nightly-bugs nightly-properties nightly-soak
+	@$(MAKE) --keep-going SEED=$(SEED) nightly-soak nightly-properties nightly-bugs nightly-hunts
 
 # A hunt minimizes each failure, and leaves its plan and a regression test in $(NIGHT).
 nightly-hunts: nightly-hunt-memorydb nightly-hunt-redis-model
@@ -35,17 +35,18 @@ nightly-hunt-%: $(VENV)/installed
 	$(BIN)/harness hunt --target $* --env simulated --seed $(SEED) --for $(HUNT_FOR) --results $(NIGHT)/$*
 
 nightly-bugs: $(VENV)/installed
-	$(BIN)/harness selftest --seed $(SEED) --results $(NIGHT)/bugs
+	$(BIN)/harness selftest --budget $(HUNT_FOR) --seed $(SEED) --results $(NIGHT)/bugs
 
 nightly-properties: export COVERAGE_FILE := $(abspath $(NIGHT))/coverage/data
 nightly-properties: $(VENV)/installed-test
-	$(EXPLORE) coverage run -m pytest $(EXPLORING) --timeout=1800 -m 'not (real or build or soak)'
+	$(EXPLORE) coverage run -m pytest $(EXPLORING) --numprocesses=$(CPUS) --timeout=1800 \
+	  -m 'not (real or build or soak)'
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage html --quiet --directory=$(NIGHT)/coverage/html
 	@echo "branch coverage: $$($(BIN)/coverage report --format=total) %, see $(NIGHT)/coverage/html"
 
 nightly-soak: $(VENV)/installed-test
-	$(EXPLORE) pytest $(EXPLORING) -m 'soak or real'
+	$(EXPLORE) pytest $(EXPLORING) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
 
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
@@ -82,4 +83,4 @@ node_modules/installed: package.json
 	npm install --silent --no-audit --no-fund --no-package-lock
 	@touch $@
 
-.PHONY: run test test-all check nightly nightly-hunts nightly-bugs nightly-properties nightly-soak
+.PHONY: run test test-all check nightly nightly-soak nightly-properties nightly-bugs nightly-hunts

@@ -90,6 +90,8 @@ def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
         for fixture in GROUPS.keys() & set(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.xdist_group(GROUPS[fixture]))
             item.add_marker("build" if fixture == "built" else "real")
+        if {"seeds", "amount", "random_for", "given"} & vars(getattr(item, "module", item)).keys():
+            item.add_marker("seeded")
 
 
 def pytest_report_header() -> list[str]:

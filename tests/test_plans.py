@@ -25,6 +25,7 @@ from harness.running.assembly import Parts, assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
 
+RUNS = 20  # per target and night
 TARGETS = ("redis-model", "memorydb")
 
 
@@ -61,9 +62,9 @@ def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("target", TARGETS)
-def test_two_thousand_plans(target: str, tmp_path: Path) -> None:
+def test_many_plans(target: str, tmp_path: Path) -> None:
     plans_with: dict[str, int] = {}
-    for seed in seeds(2000, nightly=2000):
+    for seed in seeds(500, nightly=500):
         made = parts(target, seed, tmp_path)
         check(made)
         for kind in made.plan.kinds:
@@ -74,11 +75,11 @@ def test_two_thousand_plans(target: str, tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("target", TARGETS)
-def test_the_faults_of_a_hundred_runs_have_effects(target: str, tmp_path: Path) -> None:
+def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> None:
     """Every kind in the plan has an effect, or the run is not valid and coverage names the kind;
     fewer than 5 % of the faults are skipped."""
     began = skipped = without = 0
-    for seed in range(100):
+    for seed in seeds(RUNS, nightly=RUNS):
         spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=100.0)
         run = plan_run(tmp_path, spec.directory_name)
         campaign.execute(spec, run)

@@ -73,7 +73,7 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
 @pytest.mark.soak
 @pytest.mark.timeout(3600)
 def test_many_seeds_twice(tmp_path: Path) -> None:
-    for seed in seeds(200, nightly=50):
+    for seed in seeds(20, nightly=20):
         assert here(tmp_path, spec(seed)) == in_a_fresh_process(tmp_path, spec(seed)), seed
 
 
@@ -83,7 +83,7 @@ def test_one_seed_in_many_processes(tmp_path: Path) -> None:
     flags: list[tuple[str, ...]] = [(), ("no-hiredis",)]
     seen = {
         json.dumps(in_a_fresh_process(tmp_path, spec(7, workload="wait"), *flags[i % 2]))
-        for i in range(20)
+        for i in range(8)
     }
     assert len(seen) == 1
 

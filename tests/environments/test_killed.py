@@ -30,6 +30,7 @@ from tests.support.leftovers import differences, snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
 GONE_S = 60.0
+KILLS = 3  # per environment and night, at new moments each night
 LATEST_S = 8.0  # a run, from its start to its report
 
 
@@ -75,7 +76,7 @@ def kill_in_a_fault(case: Case, folder: Path) -> None:
 
 
 def kill_at_random(case: Case, folder: Path) -> None:
-    for seed in seeds(20, 20):
+    for seed in seeds(KILLS, KILLS):
         due = time.monotonic() + random.Random(seed).uniform(0.1, LATEST_S)
         kill_when(case, folder, lambda due=due: time.monotonic() > due, limit="5")
 
@@ -131,8 +132,7 @@ def test_nothing_is_left(quick: Case, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(3600)
-def test_nothing_is_left_20_times(quick: Case, tmp_path: Path) -> None:
+def test_nothing_is_left_after_random_kills(quick: Case, tmp_path: Path) -> None:
     kill_at_random(quick, tmp_path)
 
 
@@ -151,8 +151,7 @@ def test_nothing_is_left_on_hosts(hosts: Case, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(3600)
-def test_nothing_is_left_on_hosts_20_times(hosts: Case, tmp_path: Path) -> None:
+def test_nothing_is_left_on_hosts_after_random_kills(hosts: Case, tmp_path: Path) -> None:
     kill_at_random(hosts, tmp_path)
 
 

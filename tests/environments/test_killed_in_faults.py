@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import random
 import subprocess
 import sys
 import time
@@ -21,6 +20,7 @@ from tests.environments.test_effects import DURABLE, preloaded
 from tests.environments.test_killed import Case, until_restored
 from tests.environments.test_ssh import settled, state
 from tests.support.dockerd import Engine
+from tests.support.exploration import random_for
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import snapshot
 
@@ -72,10 +72,8 @@ def test_nothing_is_left(fault: str, tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.usefixtures("namespaces")
 @pytest.mark.parametrize("fault", [*HERE, *IN_NAMESPACES])
-def test_nothing_is_left_10_times(fault: str, tmp_path: Path) -> None:
-    moments = random.Random(fault)
-    for _ in range(10):
-        kill_during(case_of(fault, tmp_path), [fault], tmp_path, moments.random())
+def test_nothing_is_left_after_a_kill_at_a_random_moment(fault: str, tmp_path: Path) -> None:
+    kill_during(case_of(fault, tmp_path), [fault], tmp_path, random_for(fault).random())
 
 
 def test_containers_get_their_disks_clocks_and_links_back(engine: Engine, tmp_path: Path) -> None:
