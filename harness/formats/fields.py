@@ -104,8 +104,15 @@ class FieldMap:
             if name not in self.ignored_by_user
             and not names.is_metadata(name)
             and getattr(names.recognize(name), "role", None) not in ("duration", "final")
-            and not (self.has_events and name == JEPSEN_EXCEPTION)
+            and not (name == JEPSEN_EXCEPTION and self._types_state_outcomes())
         ]
+
+    def _types_state_outcomes(self) -> bool:
+        """Whether completions say ok, fail or info. After `return`, an exception could matter."""
+        if not self.has_events:
+            return False
+        types = (word_of(record.get(self.roles["type"][0])) for record in self.source.records)
+        return names.COMPLETIONS.isdisjoint(types)
 
     @cached_property
     def units(self) -> dict[str, int]:

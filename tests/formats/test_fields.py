@@ -205,3 +205,22 @@ def test_bad_data_gets_a_verdict_or_an_error_of_one_line(path, syntax, shape):
         found, why = outcome(path)
         assert found in (True, False, "unknown", "error")
         assert "\n" not in why
+
+
+@pytest.mark.parametrize(("completion", "verdict"), [("return", "unknown"), ("ok", False)])
+def test_an_exception_is_ignored_only_if_the_type_states_the_outcome(path, completion, verdict):
+    done = {"type": completion, "error": None}
+    records = [
+        {"process": 0, "type": "invoke", "f": "write", "value": 1},
+        {"process": 0, "f": "write", "value": 1, **done},
+        {"process": 0, "type": "invoke", "f": "write", "value": 2},
+        {"process": 0, "f": "write", "value": 2, **done, "exception": "TimeoutError"},
+        {"process": 1, "type": "invoke", "f": "read", "value": None},
+        {"process": 1, "f": "read", "value": 1, **done},
+        {"process": 2, "type": "invoke", "f": "read", "value": None},
+        {"process": 2, "f": "read", "value": None, **done, "error": "timeout"},
+    ]
+    if completion == "ok":
+        records[-1]["type"] = "fail"
+    path.write_text("".join(f"{json.dumps(record)}\n" for record in records))
+    assert outcome(path)[0] == verdict
