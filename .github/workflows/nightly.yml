@@ -12,6 +12,7 @@ jobs:
     env: {CI: "1", SEED: "${{ inputs.seed }}"}
     steps:
       - uses: actions/checkout@v4
+      - run: pip install uv && uv python install 3.13  # simulated runs must be identical there
       - run: .ci/run nightly
       - uses: actions/upload-artifact@v4
         if: always()
