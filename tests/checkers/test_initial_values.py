@@ -17,6 +17,7 @@ from harness.models.initial import PerKey
 from harness.models.transactions import Transactions
 from tests.checkers.isolation.definitions import drawn, history
 from tests.cli.test_check import checked, jsonl, txn
+from tests.support.exploration import seeds
 
 LISTED = '{"1": 10, "b": 20}'
 
@@ -110,7 +111,7 @@ def test_unsupported_uses_are_errors(
 def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
     first = {"x": -1, "y": -2}
     initial = PerKey(first)
-    for seed in range(150):
+    for seed in seeds(150):
         rng = random.Random(seed)
         plain, level = drawn(rng), rng.choice(list(LEVELS))
         with_values = history([

@@ -14,6 +14,7 @@ from harness.checkers.files import Checked, Reading, check_file
 from harness.checkers.orders import BEGINS, COMMITS, Snapshots, orders
 from harness.models.base import INCONSISTENT
 from harness.models.transactions import Transactions
+from tests.support.exploration import seeds
 
 Event = tuple[float, str, int, str, Any]
 
@@ -48,7 +49,7 @@ def checked(path: Path, model: str) -> Checked:
     return check_file(path, Reading(model=model, nil_is_a_value=True))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(6))
 @pytest.mark.parametrize("model", ["register", "sequential"])
 def test_an_order_explains_all_answers(tmp_path: Path, seed: int, model: str) -> None:
     """It is replayed on a variable, and compared with the order of time, or of each client."""

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from harness.history.crash_reports import find_crashes
+from tests.support.exploration import seeds
 
 # `{p}` is the prefix of a line of Redis, `{c}` that of its child; the others vary between runs.
 READY = "{p} Ready to accept connections"
@@ -97,7 +98,7 @@ def filled(template: str, rng: random.Random) -> list[str]:
 def test_the_cause_does_not_depend_on_pids_times_addresses_or_folders(
     template: str, code: int | None, expected: list[tuple[str, str, bool]]
 ) -> None:
-    for seed in range(20):
+    for seed in seeds(20):
         log = filled(template, random.Random(seed))
         found = find_crashes("n1", log, code=code, exited=code is not None, restarted=True)
         assert [(each.kind, each.cause, each.fatal) for each in found] == expected, log

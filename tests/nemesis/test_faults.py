@@ -27,6 +27,7 @@ from harness.running.plan import incompatible, take_kinds
 from harness.topology import Shard, Topology
 from tests.extensions.reset import Reset
 from tests.simulation.worlds import world
+from tests.support.exploration import seeds
 from tests.support.simulator import invocations, simulate
 
 node_lists = st.integers(2, 9).map(lambda n: [f"n{i}" for i in range(1, n + 1)])
@@ -289,7 +290,7 @@ async def inject(s: System, name: str, drawn: DrawContext | None = None, **given
     return await fault.inject(s, {**fault.draw(drawn or chance(), s), **given})
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_a_drawn_partition_always_cuts_the_primary_from_something(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
         s = system()
@@ -298,7 +299,7 @@ def test_a_drawn_partition_always_cuts_the_primary_from_something(seed: int) -> 
         assert any(primary in pair for pair in s.env.network.applied[-1])
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_with_a_failover_some_replica_is_cut_off_from_the_primary(seed: int) -> None:
     for primary in ("n1", "n2", "n3"):
         s = system()
@@ -551,7 +552,7 @@ def test_a_fault_due_after_the_time_limit_does_not_begin() -> None:
     assert [op.f for op in ops] == ["start-kill", "stop-kill"]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_nobody_is_to_take_over_while_nobody_runs(seed: int) -> None:
     candidates = faults("power-all", "failover", "pause-lease", "partition")
     for i in range(20):

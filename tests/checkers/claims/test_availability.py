@@ -13,6 +13,7 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.topology import slot_of
 from tests.support.claims import MS, Row, overlapping
+from tests.support.exploration import seeds
 
 
 def write(call: int, ret: int, type: str = "ok") -> Row:
@@ -210,7 +211,7 @@ def longest_outage_ms(attempts: list[tuple[int, str, bool]], end: int, *, may_id
 @pytest.mark.parametrize("steady", [True, False])
 def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
     verdicts = set()
-    for seed in range(300):
+    for seed in seeds(300):
         rng = random.Random(seed)
         attempts, at, shard, down = [], 0, "s1", set()
         for _ in range(60):

@@ -17,6 +17,7 @@ from harness.history.recorded import Recorded
 from harness.workloads.command_server import model_of
 from tests.checkers.claims.test_dialogues import dialogue
 from tests.support.claims import Row, overlapping, record
+from tests.support.exploration import seeds
 
 MODEL = model_of("Valkey 9.1.0")
 NO_REPLY = object()
@@ -116,7 +117,7 @@ def concurrent_history(rng: random.Random) -> list[Row]:
 
 def test_generated_histories_are_invalid_only_with_a_planted_violation() -> None:
     excused = 0
-    for seed in range(24):
+    for seed in seeds(24):
         rng = random.Random(seed)
         rows = concurrent_history(rng)
         linearizable, unlike = checked(rows)

@@ -148,7 +148,7 @@ def test_verdicts_agree_with_brute_force(model: str) -> None:
 
 @pytest.mark.parametrize("largest", [6, 10**15])
 def test_subset_sums_agree_with_brute_force(largest: int) -> None:
-    for seed in range(150):
+    for seed in seeds(150):
         rng = Random(seed)
         pool = [rng.randint(-largest, largest) for _ in range(4)]
         amounts = rng.choices(pool, k=rng.randint(0, 8))

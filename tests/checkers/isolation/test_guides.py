@@ -12,7 +12,7 @@ from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import LEVELS
 from harness.history.operations import History, Op
 from tests.checkers.isolation import runs, stores
-from tests.support.exploration import amount
+from tests.support.exploration import amount, seeds
 
 
 def hot_rows(count: int) -> History:
@@ -66,7 +66,7 @@ def test_the_order_of_time_helps_to_decide_levels_without_it(
     monkeypatch.setattr(Levels, "_nearly", ())
     monkeypatch.setattr(Levels, "_suspects", None)
     found = Counter[object]()
-    for seed in range(300):
+    for seed in seeds(300):
         made = History(stores.generate(random.Random(seed)))
         levels = Levels(made.pairs())
         whole = {id(levels._core)}

@@ -24,6 +24,7 @@ from tests.checkers.isolation import runs, stores
 from tests.checkers.isolation.definitions import drawn, history, holds
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 from tests.support import exploration
+from tests.support.exploration import seeds
 
 MANIFEST = SHARED_HISTORIES / "manifest.json"
 WEAK = ("strong-session-read-committed", "read-atomic", "causal")  # as AWDIT defines them
@@ -346,7 +347,7 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
     assert Levels(reverse.pairs(), timed=False).holds("serializable") == "unknown"
     stale = at_once((0, 1, [(W, "x", 1)]), (2, 3, [(R, "x", None)]))
     assert Levels(stale.pairs()).holds("serializable") is True
-    for seed in range(300):
+    for seed in seeds(300):
         made = History(stores.generate(random.Random(seed)))
         levels = Levels(made.pairs())
         if not levels.anomalies:
@@ -356,7 +357,7 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_verdict_tells_the_strongest_levels_that_hold_and_the_weakest_that_do_not() -> None:
     told = Counter[int]()
-    for seed in range(150):
+    for seed in seeds(150):
         made = History(stores.generate(random.Random(seed)))
         verdict = isolation.check(made, "strict-serializable")
         if verdict.valid is not False:
@@ -376,7 +377,7 @@ def test_single_operations_are_linearizable_where_each_key_keeps_real_time(
 ) -> None:
     monkeypatch.setattr(Levels, "_executed", ())  # which would tell for both
     verdicts: Counter[bool] = Counter()
-    for seed in range(200):
+    for seed in seeds(200):
         history = registers(random.Random(seed))
         linearizable = linearizability.check(history, Register(), independent=True).valid
         steps = {"read": R, "write": W}

@@ -21,6 +21,7 @@ from harness.native import _core
 from tests.checkers.isolation import rows, stores
 from tests.checkers.isolation.clauses import Clauses, transactions
 from tests.checkers.isolation.proofs import WEAK, Proof
+from tests.support.exploration import seeds
 
 R, W, A = "r", "w", "append"
 Events = list[tuple[str, int, list[Any]]]
@@ -41,7 +42,7 @@ def history(events: Events) -> History:
 
 def test_steps_that_concern_nobody_change_no_verdict() -> None:
     idle = [[R, -1 - i, None] for i in range(70)]
-    for seed in range(240):
+    for seed in seeds(240):
         rng = random.Random(seed)
         ops = stores.generate(rng) if seed % 3 else rows.generate(rng, selects=False)
         padded = History(replace(op, value=[*op.value, *idle]) for op in ops)
@@ -72,7 +73,7 @@ def lagging(rng: random.Random) -> History:
 
 def test_both_checkers_agree_about_reads_that_are_far_behind() -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
-    for seed in range(80):
+    for seed in seeds(80):
         pairs = lagging(random.Random(seed)).pairs()
         core, judge = _core.Transactions(pairs, False, True, None, freeze), observe(pairs)
         for level in WEAK:
@@ -104,7 +105,7 @@ def gossiping(rng: random.Random, sessions: int) -> History:
 @pytest.mark.parametrize("sessions", [2, 5, 20])  # versions are searched, scanned, guessed first
 def test_both_checkers_agree_about_what_precedes_a_read(sessions: int) -> None:
     verdicts: Counter[bool] = Counter()
-    for seed in range(40):
+    for seed in seeds(40):
         pairs = gossiping(random.Random(seed), sessions).pairs()
         holds = _core.Transactions(pairs, False, True, None, freeze).contradiction("causal") == []
         assert holds is (Judge(observe(pairs), False)._contradiction("causal") is None), seed

@@ -17,6 +17,7 @@ from harness.errors import UsageError
 from harness.history import History, Op, encode
 from harness.history.recorded import Recorded
 from tests.checkers.isolation import rows
+from tests.support.exploration import seeds
 
 R, W, A = "r", "w", "append"
 Done = tuple[str, list[Any]]  # an outcome and steps
@@ -82,7 +83,7 @@ def test_a_text_is_another_key_of_a_group_than_its_number(tmp_path: Path) -> Non
 
 def test_selects_in_files_of_other_tools_are_read_by_the_core(tmp_path: Path) -> None:
     path = tmp_path / "a.json"
-    for seed in range(60):
+    for seed in seeds(60):
         ops = rows.generate(random.Random(seed), selects=True)
         events = [{"type": o.type, "process": o.process, "f": o.f, "value": o.value} for o in ops]
         path.write_text("\n".join(map(json.dumps, events)))

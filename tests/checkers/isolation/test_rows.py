@@ -22,6 +22,7 @@ from harness.history import History, Op
 from tests.checkers.isolation import rows, runs
 from tests.conftest import ROOT
 from tests.support import exploration
+from tests.support.exploration import seeds
 
 BY_KEY = "strong-partition-serializable"  # not defined for selects here
 
@@ -185,7 +186,7 @@ def test_nobody_is_blamed_who_came_before() -> None:
 def test_reads_that_no_order_explains_contradict_alone(level: str) -> None:
     """Among the transactions that are named, without anything else that these read."""
     checked = 0
-    for seed in range(400):
+    for seed in seeds(400):
         ops = rows.generate(random.Random(seed), selects=False)
         levels = Levels(History(ops).pairs())
         judged = levels.judge(level) if levels.committed else None
@@ -272,7 +273,7 @@ def test_keys_that_begin_with_a_value_are_never_missing(step: Any) -> None:
 def test_files_have_rows(suffix: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The reader of texts finds the same as that of objects."""
     path = tmp_path / f"a.{suffix}"
-    for seed in range(40):
+    for seed in seeds(40):
         ops = rows.generate(random.Random(seed), selects=True)
         if not rows.has_evidence(ops):
             continue
@@ -293,7 +294,7 @@ def test_repeated_values_are_explained_by_an_order(tmp_path: Path) -> None:
     """A row is often deleted, and inserted again as it was."""
     path = tmp_path / "a.json"
     codes: Counter[tuple[bool, int]] = Counter()
-    for seed in range(150):
+    for seed in seeds(150):
         ops = rows.generate(random.Random(seed), selects=True)
         made = [replace(op, value=changed(op.value, lambda n: n if n < 2 else 2 + n // 5))
                 for op in ops]  # fmt: skip

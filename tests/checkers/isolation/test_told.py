@@ -19,6 +19,7 @@ from tests.checkers.isolation import rows, stores
 from tests.checkers.isolation.clauses import Clauses, transactions
 from tests.checkers.isolation.proofs import Proof
 from tests.support import exploration
+from tests.support.exploration import seeds
 
 Steps = list[list[Any]]
 
@@ -112,7 +113,7 @@ def operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
 
 def test_each_clause_about_single_operations_holds() -> None:
     told: Counter[str] = Counter()
-    for seed in range(200):
+    for seed in seeds(200):
         events = [
             (kind, *its) for its in operations(random.Random(seed)) for kind in ("invoke", "ok")
         ]

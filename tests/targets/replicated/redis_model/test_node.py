@@ -19,6 +19,7 @@ from targets.replicated.redis_model.persistence import NAME
 from targets.replicated.redis_model.replication import Stream
 from targets.replicated.redis_model.settings import Settings
 from tests.simulation.worlds import FIXED
+from tests.support.exploration import seeds
 
 
 class Nodes:
@@ -305,7 +306,7 @@ def test_a_kill_loses_no_write_in_the_append_only_file(policy: str) -> None:
     n.play(scenario)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_power_loss_loses_no_acknowledged_write_with_fsync_always(seed: int) -> None:
     n = durable("always")
     n.world.disk("n1")._rng.seed(seed)
