@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import shutil
 import subprocess
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 # Child processes inherit it, which tells them from those of a test run at the same time.
 os.environ["HARNESS_TESTS"] = str(os.getpid())
+# A full garbage collection visits thousands of test items, so collect less often.
+gc.set_threshold(50_000, 20, 100)
 pytest_plugins = ("tests.support.deadline", "tests.support.left_out")
 # The same examples each time, except at night. A busy machine is no failure.
 settings.register_profile(

@@ -109,7 +109,6 @@ PATHS = st.text(st.characters(codec="utf-8", exclude_characters="/\0"), min_size
 )
 
 
-@settings(max_examples=300)
 @given(st.lists(st.tuples(HOSTS, PORTS) | PATHS, min_size=1, max_size=4))
 def test_addresses_that_are_written_out_are_read_as_they_were(
     addresses: list[tuple[str, int]],

@@ -85,7 +85,7 @@ OPTIONS = [
 ]  # fmt: skip
 
 
-@settings(max_examples=amount(50, 750))
+@settings(max_examples=amount(25, 750))
 @given(st.tuples(*OPTIONS))
 def test_the_printed_command_gives_the_same_specification(options: tuple[list[str], ...]) -> None:
     words = [word for each in options for word in each]

@@ -47,7 +47,6 @@ def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
     assert ran.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 50
 
 
-@pytest.mark.soak
 def test_redis_loses_what_wait_confirmed_when_a_cut_off_replica_is_promoted(tmp_path: Path) -> None:
     ran = harness(tmp_path, "--workload", "wait", *NETNS, *lossy_failover(tmp_path))
     assert ran.code == 1, ran.out + ran.err

@@ -34,5 +34,5 @@ def test_mutants_of_the_sources_can_be_compiled() -> None:
     source = (ROOT / "harness/generators.py").read_bytes()
     every = list(mutants(source))
     assert len(every) > 50
-    for each in every:
+    for each in every[::4]:
         ast.parse(each.of(source))

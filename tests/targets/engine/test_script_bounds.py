@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import time
 from typing import Any
@@ -102,11 +103,13 @@ def engine() -> PythonEngine:
 
 @pytest.mark.parametrize("name", BOMBS)
 def test_a_script_ends_within_its_bounds(
-    engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
+    engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
     monkeypatch.setattr("targets.engine.scripts.UNITS_MAX", UNITS_MAX // divisor)
     monkeypatch.setattr("targets.engine.scripts.SECONDS_MAX", SECONDS_MAX / divisor)
+    gc.freeze()  # scanning the objects of pytest is not the script's time
+    request.addfinalizer(gc.unfreeze)
     began = time.process_time()
     reply = run(engine, BOMBS[name])
     assert isinstance(reply, Error), reply
