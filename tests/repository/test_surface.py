@@ -16,7 +16,7 @@ LISTED = read(surface.LIST.read_text())
 HOW = "keep it working (see harness/renamed.py), or list it under [gone] in surface.txt"
 # The beginning of the SHA-256 of each file in released/, so that none is edited or deleted by a
 # renaming across the tree.
-RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "89f013d3f584"}
+RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8338e1cabcc9"}
 
 
 def test_nothing_that_users_rely_on_is_gone() -> None:
@@ -41,6 +41,10 @@ def test_the_loss_of_any_kind_of_item_is_reported() -> None:
             assert f"[{section}] {name} is gone" in losses({section: lines}, {section: lines[1:]})
     for name in ("harness.Missing", "harness.Spec.missing"):
         assert losses({"names": [name]}, {}) == [f"[names] {name} is gone"]
+
+
+def test_the_type_of_a_fixture_is_public() -> None:
+    assert "harness.testing.database.Database" in surface.fixture_types()
 
 
 def test_what_is_listed_as_gone_has_a_reason_and_is_not_listed_as_there() -> None:

@@ -8,8 +8,8 @@
 with its reason. The first command removes no line, and adds none that breaks a listed one.
 
 Public names are those that `harness` exports, those that the documents and `tests/extensions`
-import, and those that have moved. Exported and documented classes count with all their public
-members. `tests.support.compatibility` explains a line.
+import, the types of pytest fixtures, and those that have moved. Exported, documented and fixture
+classes count with all their public members. `tests.support.compatibility` explains a line.
 
 The surface is read from the imported code. griffe compares sources statically: it reports the old
 names that `harness.renamed` provides as removed, and misses a new required field of a struct.
@@ -48,6 +48,7 @@ GONE = "gone"
 # What is read from the environment; ours also stand in constants, or are given to commands.
 VARIABLE = re.compile(r'(?:environ\.get\(|envvar=)"([A-Z_]+)"|"(HARNESS_[A-Z_]+)["=]')
 OURS = ("harness", "targets")
+PLUGIN = "consistency_harness.pytest_plugin"
 SERVERS = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
 TYPED_JSON = {
     "hunt.json": "harness.hunt.engine.Found",
@@ -193,12 +194,20 @@ def _classes(module: str) -> dict[str, ast.ClassDef]:
     return {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
 
 
+def fixture_types() -> list[str]:
+    """Return our classes in the return annotations of fixtures. Users never import them."""
+    source = inspect.getsource(resolved(PLUGIN))
+    annotations = re.findall(r"^def harness_.*?-> (.*?):$", source, re.MULTILINE | re.DOTALL)
+    returned = re.findall(r"\w+", " ".join(annotations))
+    return [name for name in shown([source]) if name.rpartition(".")[2] in returned]
+
+
 def public_names(root: Path) -> Iterator[str]:
     """Yield exported and documented names with the members of classes, and what extensions use."""
     import harness
 
     exported = [f"harness.{name}" for name in getattr(harness, "__all__", ())]
-    for name in [*exported, *shown(documents(root)), *mentioned(root)]:
+    for name in [*exported, *shown(documents(root)), *mentioned(root), *fixture_types()]:
         yield name
         if inspect.isclass(found := resolved(name)):
             yield from (f"{name}.{member}" for member in _members(found))
@@ -391,7 +400,7 @@ def today(root: Path = ROOT) -> Lines:
         "commands": _once(commands(cli)),
         "options of servers": _once(each for name in SERVERS for each in server_options(name)),
         "entry points": _once(registered(root)),
-        "pytest plugin": _once(pytest_names(resolved("consistency_harness.pytest_plugin"))),
+        "pytest plugin": _once(pytest_names(resolved(PLUGIN))),
         "inputs of the action": _once(action_inputs(root)),
         "deliberate bugs": _once(bugs()),
         "types of violations": _once(TYPES),
