@@ -10,12 +10,17 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import redis
 
-from harness.cli import run_command
+from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
+from harness.hunt.draws import NOWHERE, Draws
+from harness.hunt.engine import Found
+from harness.running.assembly import assemble
+from harness.spec import Spec
 from harness.verdicts import USAGE
 from tests.conftest import server
 from tests.support.external_servers import ask
@@ -191,6 +196,31 @@ def test_hunt(option: str, system: System, harness: Harness) -> None:
     assert code == 0, output
     assert ": 1 valid" in output
     assert system.was_used()
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", options_of("hunt", WORKS))
+def test_a_hunt_generates_runs_that_suit_the_system(
+    option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Faults and workloads are left to the hunt. Its runs are planned, but not started."""
+    specs: list[Spec] = []
+
+    def plan_only(found: Found, folder: Path, draws: Draws, _: object) -> mock.Mock:
+        specs.extend(draws.next() for _ in range(24))
+        return mock.Mock(go=lambda _: found)
+
+    monkeypatch.setattr(hunt, "Hunt", plan_only)
+    _, output = harness("hunt", *system.arguments, "--seed", "1", "--at-once", "1")
+    assert specs, output
+    field = {"--command": "program", "--nodes": "addresses"}.get(option, option[2:])
+    for spec in specs:
+        assert getattr(spec, field) == system.arguments[1]
+        parts = assemble(spec, NOWHERE)
+        assert not any(fault.available(parts.target, parts.env) for fault in parts.faults), spec
+    assert len({spec.nemesis for spec in specs}) > 1
+    if option not in ("--application", "--driver"):  # these determine the workload
+        assert len({spec.workload for spec in specs}) > 1
 
 
 @pytest.mark.real
