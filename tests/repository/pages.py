@@ -7,6 +7,7 @@ Above a shell block:
     not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
     verdicts: invalid valid   The verdicts that the page promises, one for each run or check.
     time limit: 6             The promises hold in runs this short. `full`: run them as written.
+    time limit: night         The promises need long runs, so only `make nightly` checks them.
     before: COMMAND           Prepares something that the reader already has. It must succeed.
     after: COMMAND            Checks the effect of the block. It must succeed.
 Above a shell block or a file:
@@ -18,6 +19,16 @@ Above any other block:
     output: wording varies    The same, and only the text before a line's first number or colon.
 
 In a `console` block, the first line is a command after `$ `, and the other lines are its output.
+
+CI cuts each run to one second unless its block has a time limit, so a block that promises the
+verdict or output of a run must have one. Choose a number or `full` only if the promise then holds
+every time, also on a busy machine: the run is simulated, or its plan has the faults that cause the
+result. Otherwise choose `night`. A run without a checked promise may be valid or unknown. It may be
+invalid only if the page says so, it has a deliberate bug, or it injects faults into a target that
+loses writes by design.
+
+Commands that are not run, and `harness` commands in inline code, are parsed and resolved.
+`test_docs.py` executes the Python blocks that no shell block uses as a file.
 """
 
 from __future__ import annotations
@@ -91,6 +102,10 @@ def blocks(page: str) -> list[Block]:
         found.append(Block(where, match[2], match[3], marks, adjacent))
         end = match.end()
     return found
+
+
+def prose(page: str) -> str:
+    return BLOCK.sub("", (ROOT / page).read_text())
 
 
 def harness_arguments(command: str) -> list[str]:

@@ -8,6 +8,7 @@ describes the marks by which a page excludes a block or states a result.
 from __future__ import annotations
 
 import contextlib
+import importlib.util
 import json
 import os
 import re
@@ -21,6 +22,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
 from harness.cli import hunt, run
@@ -29,13 +31,13 @@ from harness.environments.ports import LOOPBACK, Ports
 from harness.running.resolving import resolve
 from tests.conftest import ROOT, processes_of, server
 from tests.repository.pages import (
-    BLOCK,
     MARKS,
     PAGES,
     Block,
     blocks,
     harness_arguments,
     missing_line,
+    prose,
 )
 from tests.support.daemon import Daemon
 from tests.support.external_servers import addresses, ask, cluster, sentinels
@@ -49,6 +51,7 @@ READER_FILES = Path(__file__).with_name("reader_files")
 # Only commands that stay on this machine may run. Add a program after checking its defaults.
 PROGRAMS = {"harness", "python", "pytest", "redis-server", "redis-cli", "openssl", "cat", "echo",
             "eval", "export", "until", "kill", "wait"}  # fmt: skip
+PROGRAMS_NOT_RUN = {"make", "python3", "pip", "npm", "docker", "dask", "strace"}
 REMOTE = re.compile(
     r"--hosts|--env (docker|netns)|--compose-project|--label|--image|--scheduler|--listen 0\.|://"
     r"|\b(ssh|docker|pip|npm|npx|curl|wget) |redis-cli(?!( -\w)* -p \d)"
@@ -63,6 +66,15 @@ def shell_blocks(page: str) -> list[Block]:
 
 def has_verdict(command: str) -> bool:
     return command.startswith(tuple(f"harness {name}" for name in WITH_VERDICT))
+
+
+def may_be_invalid(command: str) -> bool:
+    """Return whether a command may be invalid although its page promises no verdict."""
+    if not command.startswith("harness run"):
+        return command == "harness down"  # after the faults that the page's tests inject
+    has_faults = re.search(r"--(nemesis (?!none)|plan )", command)
+    is_durable = re.search(r"--target (memorydb|\S+:MemoryLogDB)\b", command)
+    return "--bug " in command or bool(has_faults and not is_durable)
 
 
 def assert_local(command: str) -> None:
@@ -216,8 +228,8 @@ def follow(reader: Reader, block: Block, time_limit: str) -> bool:
     """Run a shell block. Return whether its runs were long enough for the page's promises."""
     verdicts = " ".join(block.values("verdicts")).split()
     commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
-    binding = time_limit != TIME_LIMIT_S or bool(block.values("time limit"))
-    binding |= all(shortened(each, time_limit) == each for each in commands)
+    binding = time_limit != "night"
+    time_limit = time_limit if binding else TIME_LIMIT_S
     for command in block.values("before"):
         assert reader.execute(command) == 0, f"{block.where}: {command}"
     for command in commands:
@@ -228,10 +240,12 @@ def follow(reader: Reader, block: Block, time_limit: str) -> bool:
             assert code == EXIT_CODES[promised], failure
             assert promised in (printed_verdict(reader.output), *reader.output.split()), failure
         elif has_verdict(command):  # a short run may end before its faults have an effect
-            assert code in EXIT_CODES.values(), failure
+            lossy = promised == "invalid" if promised else may_be_invalid(command)
+            assert code in ((0, 1, 2) if lossy else (0, 2)), failure
             assert printed_verdict(reader.output), failure
         elif command.startswith(("harness hunt", "harness matrix")):
-            assert code in (0, 2), failure
+            # On real servers, the random faults of a hunt may have no effect within a second.
+            assert code in ((0, 2) if "hunt --target redis " in f"{command} " else (0,)), failure
             assert re.search(r"^all (of it|runs) ", reader.output, re.MULTILINE), failure
             assert "error" not in reader.output, failure
         elif command.startswith("harness selftest"):  # a short hunt may miss a bug
@@ -269,7 +283,7 @@ def promising(page: str) -> set[str]:
     found, last = set(), ""
     for block in blocks(page):
         last = block.where if block.is_shell else last
-        if block.values("verdicts") or block.values("output"):
+        if block.values("verdicts") or block.values("output") or block.language == "console":
             found.add(last)
     return found
 
@@ -281,11 +295,7 @@ def cases() -> Iterator[object]:
         if shell:
             yield pytest.param(page, set(), id=page)
         in_full = {
-            block.where
-            for block in shell
-            if block.where in promising(page)
-            and block.values("time limit") != ["full"]
-            and any(shortened(each, TIME_LIMIT_S) != each for each in block.commands())
+            block.where for block in shell if block.values("time limit") not in ([], ["full"])
         }
         if in_full:
             yield pytest.param(page, in_full, id=f"{page} in full", marks=pytest.mark.soak)
@@ -310,22 +320,41 @@ def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
         reader.finished = True
 
 
+def assert_program_exists(command: str) -> None:
+    """Fail for an unknown program, and for a Python script or module that does not exist."""
+    program, *arguments = shlex.split(command.removeprefix(".venv/bin/"))
+    assert program in PROGRAMS | PROGRAMS_NOT_RUN, f"unknown program: {command}"
+    if program.startswith("python"):
+        if arguments[0] == "-m":
+            assert importlib.util.find_spec(arguments[1]), f"no such module: {command}"
+        for script in (each for each in arguments if each.endswith(".py")):
+            assert (ROOT / script).exists(), f"no such file: {command}"
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_no_command_of_a_page_escapes_the_tests(page: str) -> None:
-    prose = BLOCK.sub("", (ROOT / page).read_text())
-    assert "```" not in prose.replace("````", ""), "a fence is indented or not closed"
-    assert not re.findall(r"^ {4,}(?:\$ )?(?:harness|python|make) .*", prose, re.MULTILINE)
-    assert not re.findall(rf"<!-- (?:{'|'.join(MARKS)}).*", prose), "a mark is not above a block"
+    text, with_promise = prose(page), promising(page)
+    assert "```" not in text.replace("````", ""), "a fence is indented or not closed"
+    assert not re.findall(r"^ {4,}(?:\$ )?(?:harness|python|make) .*", text, re.MULTILINE)
+    assert not re.findall(rf"<!-- (?:{'|'.join(MARKS)}).*", text), "a mark is not above a block"
     for block in blocks(page):
         assert {mark.name for mark in block.marks} <= {*MARKS, "generated"}, block.where
         if not block.is_shell:
             assert block.language not in ("zsh", "fish"), f"{block.where}: use sh"
-            assert not re.match(r"\$ |harness [a-z]", block.text), f"{block.where}: use sh"
+            found = re.search(r"^(\$|harness|python3?|pytest|make) \S", block.text, re.MULTILINE)
+            assert not found, f"{block.where}: use sh"
             assert block.values("output") or not block.follows_shell, f"{block.where}: output?"
             continue
         commands = [block.replaced(each) for each in block.commands() if block.is_run(each)]
         for command in commands + block.values("before") + block.values("after"):
             assert_local(command)
+        for command in block.commands():
+            if not block.is_run(command):
+                assert_program_exists(command)
+        if block.where in with_promise and any(shortened(c, TIME_LIMIT_S) != c for c in commands):
+            assert block.values("time limit"), f"{block.where}: a promise needs a time limit"
+        for path in re.findall(r"tests/\S+\.py", " ".join(block.values("not run"))):
+            assert (ROOT / path).exists(), f"{block.where}: there is no {path}"
         for mark in block.marks:
             assert mark.value, f"{block.where}: {mark.name} needs a reason or a value"
             assert mark.scope in block.text, block.where
@@ -348,6 +377,10 @@ def not_run() -> Iterator[object]:
             for number, command in enumerate(block.commands(), 1):
                 if not block.is_run(command) and (arguments := harness_arguments(command)):
                     yield pytest.param(arguments, id=f"{block.where}#{number}")
+        for command in dict.fromkeys(re.findall(r"`(harness\s[a-z][^`]*)`", prose(page))):
+            # The modules that the pages ask the reader to write are in tests/extensions.
+            complete = re.sub(r" (\w+:[A-Z])", r" tests.extensions.\1", command)
+            yield pytest.param(harness_arguments(complete), id=f"{page}: {command}")
 
 
 @pytest.mark.parametrize("arguments", [*not_run()])
@@ -367,6 +400,11 @@ def test_a_command_that_is_not_run_is_resolved(
     group = cli.make_context("harness", [name])
     command = cli.get_command(group, name)
     assert command is not None
+    if name not in ("run", "hunt") or not options:
+        # Their arguments may be placeholders or the reader's files, so only options are checked.
+        context = click.Context(command, parent=group)
+        command.make_parser(context).parse_args(options)
+        return
     with command.make_context(name, options, parent=group) as context:
         if name == "run":
             given = {key: value for key, value in context.params.items() if key not in hunt.OWN}
@@ -375,12 +413,10 @@ def test_a_command_that_is_not_run_is_resolved(
             run.read_faults(given)
             run.read_application(given)
             resolve(run.make_spec(1, **given))
-        elif name == "hunt":
+        else:
             given = {p.name: context.params[p.name] for p in run.command.params
                      if p.name not in hunt.OWN}  # fmt: skip
             resolve(hunt._asked(seed=1, **given).spec)
-        else:
-            assert name in ("doctor", "selftest"), "resolve this command, too"
 
 
 @pytest.mark.parametrize(
@@ -401,6 +437,14 @@ def test_a_command_that_is_not_run_is_resolved(
 def test_a_command_that_might_leave_the_test_is_not_run(command: str) -> None:
     with pytest.raises(AssertionError):
         assert_local(command)
+
+
+def test_only_faults_in_a_lossy_target_or_a_bug_excuse_an_invalid_run() -> None:
+    assert may_be_invalid("harness run --target redis --nemesis failover")
+    assert may_be_invalid("harness run --target memorydb --bug reads-not-held")
+    assert not may_be_invalid("harness run --target memorydb --nemesis failover")
+    assert not may_be_invalid("harness run --target redis")
+    assert not may_be_invalid("harness check --model register history.edn")
 
 
 def test_sample_output_is_compared_line_by_line() -> None:

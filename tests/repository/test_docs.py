@@ -2,28 +2,127 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib.util
+import io
+import json
 import re
 import subprocess
 import sys
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
+import redis
 
 import harness
 from harness.checkers.consistency.sessions import GUARANTEES
 from harness.checkers.isolation import LEVELS, cycles
+from harness.environments.ports import LOOPBACK
 from harness.history import History, HistoryWriter, Op
+from harness.points import listening
 from tests.conftest import server
 from tests.extensions.highest import Highest
+from tests.extensions.live_rate import LiveRate
+from tests.repository import pages
+from tests.simulation import worlds
+from tests.support.external_servers import addresses, sentinels
+from tests.support.live import redis_server
 
 DOCS = Path(__file__).parents[2] / "docs"
+# The tests below execute every Python block of these pages.
+EXECUTED = {"applications.md", "checking.md", "drivers.md", "extending.md", "hunting.md",
+            "library.md", "my-application.md", "results.md", "simulation.md"}  # fmt: skip
 
 
 def blocks(name: str) -> list[str]:
-    return re.findall(r"```python\n(.*?)```", (DOCS / name).read_text(), re.DOTALL)
+    """Return the Python blocks of a page, except for the copies of files in tests/extensions."""
+    assert name in EXECUTED
+    return [
+        block.replaced(block.text)
+        for block in pages.blocks(f"docs/{name}")
+        if block.language == "python" and not block.values("generated")
+    ]
+
+
+def execute(name: str) -> dict[str, Any]:
+    """Execute the Python blocks of a page, and return the names that they define."""
+    names: dict[str, Any] = {"__name__": "docs"}
+    for block in blocks(name):
+        exec(compile(block, name, "exec"), names)
+    return names
+
+
+def test_no_python_block_escapes_the_tests() -> None:
+    for page in pages.PAGES:
+        found = pages.blocks(page)
+        shell = " ".join(block.replaced(block.text) for block in found if block.is_shell)
+        for block in found:
+            assert block.language not in ("py", "python3", "pycon"), f"{block.where}: use python"
+            if block.language == "python" and page.removeprefix("docs/") not in EXECUTED:
+                used = any(name in shell for name in block.values("file"))
+                assert used, f"{block.where}: execute it here, or as a file in a shell block"
+
+
+def test_a_listener_draws_the_rate_and_a_program_reads_the_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    out = io.StringIO()
+    monkeypatch.setitem(sys.modules, "live_rate", SimpleNamespace(LiveRate=lambda: LiveRate(out)))
+    execute("extending.md")
+    assert re.search(r"^ +0 s +[1-9]\d* #", out.getvalue(), re.MULTILINE)
+    names = execute("results.md")
+    assert len(names["values"].splitlines()) == names["shown"]["table"]["count"] > 0
+
+
+def test_the_example_server_echoes_in_a_simulation() -> None:
+    world = worlds.world()
+
+    async def echoed() -> bytes:
+        worlds.start(world, "a", execute("simulation.md")["main"])
+        await asyncio.sleep(1)  # virtual time
+        client = await worlds.connect(world)
+        client.transport.write(b"hello")
+        await asyncio.sleep(1)
+        return bytes(client.data)
+
+    assert world.run(echoed()) == b"hello"
+
+
+def test_the_example_mark_is_reached() -> None:
+    with listening() as reached:
+        execute("hunting.md")
+    assert list(reached) == ["a primary handed over"]
+
+
+@pytest.mark.real
+def test_the_example_application_finds_the_primary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with sentinels(tmp_path, server("redis-7.0")) as ports:
+        with redis.Redis(LOOPBACK, ports[0]) as sentinel:
+            (name,) = sentinel.sentinel_masters()
+        monkeypatch.setenv("REDIS_SENTINELS", addresses(ports))
+        monkeypatch.setenv("REDIS_SENTINEL_MASTER", name)
+        with execute("applications.md")["shop"] as shop:
+            assert shop.incr("orders") == 1
+
+
+@pytest.mark.real
+def test_the_example_driver_reports_values_and_errors(tmp_path: Path) -> None:
+    (driver,) = blocks("drivers.md")
+    calls = [(["SET", "a", "1"], "value"), (["INCRBY", "a", "x"], "error")]
+    with redis_server(tmp_path / "server") as port:
+        for command, field in calls:
+            done = subprocess.run(
+                [sys.executable, "-c", driver], input=json.dumps({"id": 7, "command": command}),
+                env={"REDIS_URL": f"redis://{LOOPBACK}:{port}"}, capture_output=True, text=True,
+                check=True,
+            )  # fmt: skip
+            assert json.loads(done.stdout) == {"id": 7, field: "OK" if field == "value" else ANY}
 
 
 def a_history(path: Path) -> None:
