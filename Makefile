@@ -10,7 +10,8 @@ run: $(VENV)/installed
 	$(BIN)/harness run --target memorydb --nemesis partition
 
 # Tests of one group (conftest.py) run in one process. A process that dies ends the tests.
-PYTEST := $(BIN)/python -m pytest --dist=loadgroup --max-worker-restart=0
+PARALLEL := --dist=loadgroup --max-worker-restart=0
+PYTEST := $(BIN)/python -m pytest $(PARALLEL)
 CPUS := $(shell getconf _NPROCESSORS_ONLN)
 test: $(VENV)/installed-test
 	$(PYTEST) --numprocesses=$(CPUS) -m '(smoke or not (real or build)) and not soak'
@@ -22,12 +23,12 @@ test-all: test
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
 SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
 HUNT_FOR := 5m
+NIGHTLY_PARTS := nightly-soak nightly-properties nightly-bugs nightly-hunts nightly-coverage
 NIGHT := results/nightly-$(SEED)
-EXPLORE := HARNESS_SEED=$(SEED) $(BIN)/python -m
-EXPLORING := --dist=loadgroup --max-worker-restart=0 --hypothesis-seed=$(SEED)
+EXPLORE := HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED)
 nightly: $(VENV)/installed-test
 	@echo "seed $(SEED): make nightly SEED=$(SEED) repeats this run; its results are in $(NIGHT)"
-	@$(MAKE) --keep-going SEED=$(SEED) nightly-soak nightly-properties nightly-bugs nightly-hunts
+	@$(MAKE) --keep-going SEED=$(SEED) $(NIGHTLY_PARTS)
 
 # A hunt minimizes each failure, and leaves its plan and a regression test in $(NIGHT).
 nightly-hunts: nightly-hunt-memorydb nightly-hunt-redis-model
@@ -37,16 +38,20 @@ nightly-hunt-%: $(VENV)/installed
 nightly-bugs: $(VENV)/installed
 	$(BIN)/harness selftest --budget $(HUNT_FOR) --seed $(SEED) --results $(NIGHT)/bugs
 
-nightly-properties: export COVERAGE_FILE := $(abspath $(NIGHT))/coverage/data
 nightly-properties: $(VENV)/installed-test
-	$(EXPLORE) coverage run -m pytest $(EXPLORING) --numprocesses=$(CPUS) --timeout=1800 \
+	$(EXPLORE) --numprocesses=$(CPUS) --timeout=1800 -m 'seeded and not (real or build or soak)'
+
+# With the sizes of `make test`: tracing the larger ones of the night would take too long.
+nightly-coverage: export COVERAGE_FILE := $(abspath $(NIGHT))/coverage/data
+nightly-coverage: $(VENV)/installed-test
+	$(BIN)/python -m coverage run -m pytest $(PARALLEL) --numprocesses=$(CPUS) --timeout=1800 \
 	  -m 'not (real or build or soak)'
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage html --quiet --directory=$(NIGHT)/coverage/html
 	@echo "branch coverage: $$($(BIN)/coverage report --format=total) %, see $(NIGHT)/coverage/html"
 
 nightly-soak: $(VENV)/installed-test
-	$(EXPLORE) pytest $(EXPLORING) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
+	$(EXPLORE) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
 
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
@@ -83,4 +88,4 @@ node_modules/installed: package.json
 	npm install --silent --no-audit --no-fund --no-package-lock
 	@touch $@
 
-.PHONY: run test test-all check nightly nightly-soak nightly-properties nightly-bugs nightly-hunts
+.PHONY: run test test-all check nightly $(NIGHTLY_PARTS)

@@ -85,6 +85,8 @@ GROUPS = {
     "namespaces": MACHINE, "running_engine": MACHINE, "ssh": MACHINE, "built": "built",
     "browser": "browser",
 }  # fmt: skip
+# A module that imports one of these names uses generated input.
+GENERATORS = {"exploration", "seeds", "amount", "random_for", "EXPLORING", "SEED", "given"}
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects tests, and before xdist reads the groups
@@ -93,7 +95,7 @@ def pytest_collection_modifyitems(items: Sequence[pytest.Item]) -> None:
         for fixture in GROUPS.keys() & set(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.xdist_group(GROUPS[fixture]))
             item.add_marker("build" if fixture == "built" else "real")
-        if {"seeds", "amount", "random_for", "given"} & vars(getattr(item, "module", item)).keys():
+        if GENERATORS & vars(getattr(item, "module", item)).keys():
             item.add_marker("seeded")
 
 
