@@ -8,15 +8,14 @@ import os
 import re
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from pathlib import Path
-from time import perf_counter
+from unittest.mock import Mock
 
 import pytest
 from starlette.testclient import TestClient
 
 from harness.serve.app import application
-from harness.serve.index import Index
+from harness.serve.index import Index, entry
 from harness.serve.search import Found, in_histories
 from tests.support.exploration import amount
 
@@ -177,11 +176,15 @@ def test_many_requests_at_once(client: TestClient) -> None:
     assert set(codes) == {200}
 
 
-@pytest.mark.soak
-def test_ten_thousand_runs_are_listed_within_a_second(tmp_path: Path) -> None:
-    for i in range(10_000):
-        add(tmp_path, f"run{i:05}", seed=i)
+def test_a_restarted_server_reads_only_new_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This keeps the list of thousands of runs fast."""
+    for i in range(5):
+        add(tmp_path, f"run{i}", seed=i)
     Index(tmp_path).entries()
-    began, index = perf_counter(), Index(tmp_path)  # as after another start
-    assert len(index.entries()) == 10_000
-    assert perf_counter() - began < 1, datetime.now(UTC)
+    new = add(tmp_path, "run5", seed=5)
+    read = Mock(wraps=entry)
+    monkeypatch.setattr("harness.serve.index.entry", read)
+    assert len(Index(tmp_path).entries()) == 6
+    read.assert_called_once_with(new, tmp_path)
