@@ -116,7 +116,7 @@ def test_an_exported_history_has_the_same_verdict(
     found = set()
 
     @given(histories(operations))
-    @settings(max_examples=amount(20, 200), deadline=None)
+    @settings(max_examples=amount(40), deadline=None)
     def check(ops: list[Op]) -> None:
         with tempfile.TemporaryDirectory() as folder:
             path = exported(ops, Path(folder), name)

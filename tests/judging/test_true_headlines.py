@@ -23,7 +23,7 @@ from tests.support.claims import MS, Row, overlapping
 from tests.support.exploration import amount, random_for
 from tests.support.model_cases import CASES
 
-HISTORIES_PER_CASE = amount(15, 100)
+HISTORIES_PER_CASE = amount(30, 100)
 HISTORIES_PER_WORKLOAD = amount(4)
 NODES = "n1", "n2", "n3"
 # A failed comparison that does not return the value has no form in the history of a run.
