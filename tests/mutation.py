@@ -82,7 +82,8 @@ class Copy:
                 shutil.copy2(ROOT / name, self.tree / name)
         from harness.native import _core
 
-        shutil.copy2(_core.__file__, self.tree / "harness/native")
+        for compiled in Path(_core.__file__).parent.glob("*.so"):
+            shutil.copy2(compiled, self.tree / "harness/native")
         venv = self.folder / "venv"
         subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
         installed = Path(sysconfig.get_path("purelib"))
