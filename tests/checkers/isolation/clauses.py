@@ -16,6 +16,7 @@ from harness.history import Op
 from tests.checkers.isolation.rows import within
 
 NAME = r"(?:process \d+ \()?event (\d+)(?:(?:, [\d.]+ s)?\))?"
+OPERATION = r"process \d+'s \[[^(]*\] \(event (\d+)\)"
 Step = Sequence[Any]
 
 
@@ -101,6 +102,9 @@ class Clauses:
             self.checked += 1
 
     def _check(self, clause: str) -> None:
+        if match := re.fullmatch(f"{OPERATION} precedes {OPERATION}, because (.*)", clause):
+            assert self._is_reason(self.at(match[1]), self.at(match[2]), match[3]), clause
+            return
         if match := re.fullmatch(f"({NAME}), which (?:wrote (\\d+)|deleted it), (.*)", clause):
             author, event, value, rest = match.groups()
             wrote = None if value is None else int(value)
@@ -109,6 +113,23 @@ class Clauses:
         form, words = next((f, m.groups()) for f in FORMS if (m := _form(f).fullmatch(clause)))
         kinds = re.findall("[TVK]", form)
         assert FORMS[form](self, *map(self._meant, kinds, words)), clause
+
+    def _is_reason(self, one: Did, other: Did, reason: str) -> bool:
+        """Whether the reason for an edge of a long causal cycle between two operations holds."""
+        ((_, key, first),), ((_, other_key, second),) = one.steps, other.steps
+        if reason == "that is the order of their process":
+            return _precedes(one, other, in_process=True)
+        if key != other_key:
+            return False
+        if reason.startswith(("it wrote the ", "the second ")):
+            return bool(one.wrote(key)) and _read(other, key, first)
+        if reason.endswith(", without what the second wrote"):
+            return _list(one, key, second, other)
+        if not (one.wrote(key) and other.wrote(key)):
+            return False
+        if match := re.match(f"both wrote {key}, and {OPERATION}, to which the first", reason):
+            return _read(self.at(match[1]), key, second)
+        return self.anybody(lambda seen: _has_order(seen, first, second), key)
 
     def _meant(self, kind: str, word: str) -> Any:
         if kind == "K":

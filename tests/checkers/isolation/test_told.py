@@ -90,6 +90,9 @@ def test_two_transactions_are_told_before_a_longer_cycle(
     assert {*core.pair(LEVELS[level].kinds, False)} == {last - 1, last}
 
 
+LONG_CYCLE = 12451606  # a seed whose causal cycle is described edge by edge
+
+
 def operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
     """Return operations (process, f, key, value) on a register and a list, with any old value."""
     register: list[Any] = [None]
@@ -113,7 +116,7 @@ def operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
 
 def test_each_clause_about_single_operations_holds() -> None:
     told: Counter[str] = Counter()
-    for seed in seeds(200):
+    for seed in (*seeds(200), LONG_CYCLE):
         events = [
             (kind, *its) for its in operations(random.Random(seed)) for kind in ("invoke", "ok")
         ]
