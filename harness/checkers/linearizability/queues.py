@@ -80,6 +80,10 @@ def _soon_decided(entries: Sequence[Entry]) -> Outcome | _Order | None:
     if len(names) > ELEMENTS_MAX or any(e.f == "read" and e.known and e is not last
                                         for e in entries):  # fmt: skip
         return None
+    # A construction indexes its tables by length, so an impossible one is left to the search.
+    lengths = (pushed(e.value)[1] for e in entries if e.f == "push")
+    if any(n is not None and not (0 < n <= len(names) and type(n) is int) for n in lengths):
+        return None
     return _Order(entries, last)
 
 

@@ -117,6 +117,15 @@ def test_small_queues_are_judged_as_by_trying_every_order() -> None:
     assert {(True, "construction"), (False, "fifo")} <= seen
 
 
+@pytest.mark.parametrize("length", [-5, 0, 2.5, 10**12, 2**70])
+def test_an_impossible_length_is_a_violation(length: float) -> None:
+    entries = recorded(random.Random(5), 2, 10)
+    first = next(i for i, e in enumerate(entries) if e.f == "push" and e.known)
+    entries[first] = replace(entries[first], value=(entries[first].value[0], length))
+    budget = Budget(configurations=500_000, bytes=1 << 26)
+    assert decide_by_key({0: entries}, ListQueue(), budget)[0].valid is False
+
+
 def test_a_wrong_length_is_found_in_little_memory() -> None:
     """Many orders of concurrent pushes lead to the same queue, and need not be tried one by one."""
     entries = recorded(random.Random(5), 5, 60)
