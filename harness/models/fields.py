@@ -85,7 +85,10 @@ class _Fields:
         put, _, delete = self.names
         if f == put:
             return value[:2]
-        return value[0] if f == delete and isinstance(value, tuple) else value
+        if f != delete or not isinstance(value, tuple):
+            return value
+        # A bare list would be read as [field, whether it existed].
+        return (value[0], None) if isinstance(value[0], tuple) else value[0]
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         if f == "read":

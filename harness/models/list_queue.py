@@ -70,8 +70,11 @@ class ListQueue:
         return frozenset(value if f == "read" else {value})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
-        """A push is without the length then."""
-        return pushed(value)[0] if f == "push" else value
+        """Drop the length of a push. A bare list would be read as [element, length]."""
+        if f != "push":
+            return value
+        element = pushed(value)[0]
+        return (element, None) if isinstance(element, tuple) else element
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         """The others stay in their order, but lengths are not what they were."""

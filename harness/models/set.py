@@ -74,7 +74,11 @@ class _Elements:
         return frozenset({split(value)[0]})
 
     def forget(self, f: str, value: Any, known: bool) -> Any:
-        return split(value)[0] if f in ("add", "remove") else value
+        if f not in ("add", "remove"):
+            return value
+        element = split(value)[0]
+        # A bare list could be read as [element, result].
+        return element if split(element)[0] is element else (element, None)
 
     def without(self, f: str, value: Any, known: bool, dropped: frozenset[Hashable]) -> Any:
         if f == "read":

@@ -184,3 +184,24 @@ def test_nil_at_the_end_of_a_list_is_a_violation(
     code, output = checked(path, capsys, "--model", "serializable")
     assert code == 1
     assert "with nil right behind its own 1" in output
+
+
+@pytest.mark.parametrize("element", [[], [1], [1, 2], [1, True], [1, 2, 3]], ids=str)
+@pytest.mark.parametrize(
+    ("model", "f", "result"),
+    [("list-queue", "push", 5), ("sorted-set", "remove", True), ("set", "remove", True)],
+)
+def test_an_element_that_is_a_list_gets_a_counterexample(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    model: str,
+    f: str,
+    result: Any,
+    element: Any,
+) -> None:
+    """Minimizing drops the results of writes, and must not take the element for a pair then."""
+    path, value = tmp_path / "history.json", [element, result]
+    path.write_text(jsonl((0, "ok", "read", None, []), (0, "ok", f, value, value)))
+    code, output = checked(path, capsys, "--model", model, "--no-independent")
+    assert code == 1, output
+    assert not any(sign in output for sign in FORBIDDEN), output
