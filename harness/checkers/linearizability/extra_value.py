@@ -77,7 +77,8 @@ def unwritten(history: KeyHistory, core: Sequence[Entry], read: Entry) -> Unwrit
         failed = (pair for pair in history.attempts() if pair.type == "fail")
         tried = [as_text(p.invoke.value[1] if read.keyed else p.invoke.value) for p in failed]
         text = as_text(seen.value)
-        count, pieces = _compositions(text, [*_written(history), *tried])
+        appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
+        count, pieces = _compositions(text, [*_written(history), *tried] if appends else ())
         if count > 1:
             return None
         values = [each for each in pieces if each != history.initial] if count else [seen.value]
