@@ -24,7 +24,9 @@ SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
 
 def run(folder: Path, nemesis: str, seed: int) -> Judged:
-    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, rate=100, keys=20,
+    # Power losses leave too little uptime for enough successful compare-and-sets of `register`.
+    clients = {"workload": "set"} if "power-all" in nemesis else {"keys": 20}
+    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, rate=100, **clients,
                 time_limit_s=3 + 2 * nemesis.count(","), interval_s=0.8, seed=seed,
                 options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
     made = plan_run(folder, spec.directory_name)

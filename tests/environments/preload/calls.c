@@ -100,7 +100,7 @@ int main(int argc, char** argv) {
     OPENS("tmpfile", open(".", O_TMPFILE | O_RDWR, 0600))
     OPENS("dup", dup(fd))
     OPENS("dup2", dup2(fd, 40))
-    OPENS("dup3", dup3(fd, 41, O_CLOEXEC))
+    OPENS("dup3", dup3(fd, fd == 41 ? 42 : 41, O_CLOEXEC))
     OPENS("dupfd", fcntl(fd, F_DUPFD, 50))
     OPENS("dupfd-cloexec", fcntl(fd, F_DUPFD_CLOEXEC, 60))
     OPENS("syscall-dup", syscall(SYS_dup, fd))
