@@ -68,13 +68,14 @@ class Intersects(LyingEngine):
 
 
 class Diverges(LyingEngine):
-    """Appends, on replicas, a digit to each string that is written."""
+    """Appends, on replicas, a digit to each string with a letter that is written. A changed number
+    could overflow, and a replica that cannot apply an increment stops before it is compared."""
 
     def apply(self, effects: Sequence[Sequence[bytes]]) -> Outcome:
         outcome = super().apply(effects)
         for key in outcome.writes:
             value = self._values.get(key)
-            if type(value) is bytes and value[:4] != b"HYLL":
+            if type(value) is bytes and value[:4] != b"HYLL" and value.lower() != value.upper():
                 self._values[key] = value + b"1"
         return outcome
 
