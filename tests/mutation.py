@@ -267,7 +267,10 @@ def together(
         for test in failed:
             if copy.failing([test], [], "--numprocesses=0"):
                 continue  # it fails without them, too
-            by = noticed(copy, [each for each in listed if each not in found], test)
+            suspects = [each for each in listed if each not in found]
+            # Each halving starts pytest, so begin with the few mutants whose lines the test runs.
+            reached = [each for each in suspects if test in each.tests]
+            by = noticed(copy, reached, test) or noticed(copy, suspects, test)
             found |= dict.fromkeys(by, test)
             yield from ((each, test) for each in by)
             again += [test] if by else []
