@@ -62,8 +62,9 @@ class Clients:
 
 
 async def interpret_whole_plan(run, generator, streams="", faults=None):
-    if faults is None:  # the final reads
-        return await interpret(run, generator, streams)
+    # The final reads have no faults, and clients in other processes keep their own time limit.
+    if faults is None or run.spec.client_processes is not None:
+        return await interpret(run, generator, streams, faults)
     faults = Faults(faults)
     await interpret(run, Clients(generator, faults), streams, faults)
     return faults.inner

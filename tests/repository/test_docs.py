@@ -32,9 +32,10 @@ from tests.support.external_servers import addresses, sentinels
 from tests.support.live import redis_server
 
 DOCS = Path(__file__).parents[2] / "docs"
-# The tests below execute every Python block of these pages.
-EXECUTED = {"applications.md", "checking.md", "drivers.md", "extending.md", "hunting.md",
-            "library.md", "my-application.md", "results.md", "simulation.md"}  # fmt: skip
+# Tests execute every Python block of these pages.
+EXECUTED = {"any-language.md", "applications.md", "checking.md", "drivers.md", "extending.md",
+            "hunting.md", "library.md", "my-application.md", "results.md",
+            "simulation.md"}  # fmt: skip
 
 
 def blocks(name: str) -> list[str]:
