@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from selenium import webdriver
+from selenium.common import WebDriverException
 from selenium.webdriver.common.by import By
-from selenium.webdriver.support.expected_conditions import url_contains
+from selenium.webdriver.support.expected_conditions import staleness_of, url_contains
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
 from tests.serve.test_serve import EVIL, add
@@ -37,7 +38,11 @@ def address(results: Path) -> Iterator[str]:
 
 
 def press(browser: webdriver.Chrome, button: str) -> None:
-    browser.find_element(By.XPATH, f"//button[.='{button}']").click()
+    """Submit a form and wait until its page is gone: a click returns before the next one loads."""
+    pressed = browser.find_element(By.XPATH, f"//button[.='{button}']")
+    pressed.click()
+    # Chromium reports a node of a page that is just being replaced as an unspecific error.
+    WebDriverWait(browser, 20, ignored_exceptions=[WebDriverException]).until(staleness_of(pressed))
 
 
 def rows(browser: webdriver.Chrome, count: int) -> list[str]:
