@@ -1,0 +1,75 @@
+"""Readable titles of checks, for the terminal and the reports.
+
+A title names the property that a check tests, or the quantity that it measures, so it reads
+correctly beside any verdict. Files, JSON, JUnit and baselines use the ids, which never change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+TITLES: Final[Mapping[str, str]] = {
+    # Checks of workloads
+    "aborts": "Transactions abort only on conflict",
+    "acknowledged": "Acknowledged writes are linearizable",
+    "converged": "Reads at all nodes converge",
+    "counter": "Counters match their increments",
+    "deliveries": "Pending stream entries match their deliveries",
+    "dialogues": "Multi-connection scenarios match a single server",
+    "exclusive": "Locks are mutually exclusive",
+    "fencing": "Fencing tokens increase",
+    "isolation": "Transaction isolation level",
+    "kept": "Popped elements are retained for their consumers",
+    "linearizable": "Operations are linearizable",
+    "loss": "Data loss",
+    "messages": "Pub/Sub messages arrive once and in order",
+    "node-values": "Nodes return only values that were written",
+    "queue": "Queue elements are delivered once and in order",
+    "replica-prefixes": "Reads at each node never go back in time",
+    "seen-then-gone": "Values that were read and later lost",
+    "served": "Blocked clients are served in order",
+    "sessions": "Session guarantees",
+    "set": "Sets retain their elements",
+    "staleness": "Replica staleness",
+    "transfers": "Balances match the transfers",
+    "true-time": "Expiry is correct despite clock faults",
+    "ttl": "Keys expire on time",
+    "unlike-the-model": "Replies match the command model",
+    # Checks of applications and drivers
+    "application": "Exit code of the application",
+    "callers": "Time that callers waited for a reply",
+    "driver": "Driver calls take effect at most once",
+    "fresh-cache": "Client-side caches return no stale values",
+    "interrupted": "Interruptions of connections",
+    "judged-keys": "Enough keys could be checked",
+    "kept-writes": "Acknowledged writes are retained",
+    "others": "Traffic from other clients",
+    "replica-values": "Replicas return only values that were written",
+    "sent-again": "Retried writes",
+    # Checks of any run
+    "availability": "Availability",
+    "consumers": "Replicas have the primary's stream consumers",
+    "copies": "Replicas converge",
+    "coverage": "The run tested enough",
+    "crashes": "No process crashes",
+    "damage": "No undetected or unexplained data corruption",
+    "demoted": "Replicas reject operations meant for the primary",
+    "invariants": "Internal invariants hold",
+    "log-audit": "The transaction log matches the history",
+    "one-primary": "No split brain",
+    "performance": "Throughput and latency",
+    "promised": "The target's guarantees cover the faults",
+    "recovers": "The system recovers after faults",
+    "replies": "Replies are well-formed",
+    "routes": "Nodes report the correct topology",
+    "slots": "Each slot has one owner",
+    "waited": "Writes confirmed by WAIT are retained",
+}
+
+
+def title(check_id: str) -> str:
+    """Return the title of a check. A plug-in's check, or a model of `harness check`, is titled by
+    its id: `no-double-spend` becomes `No double spend`."""
+    words = check_id.replace("-", " ").replace("_", " ").strip()
+    return TITLES.get(check_id) or words[:1].upper() + words[1:] or check_id

@@ -1,0 +1,43 @@
+"""Every built-in check has a readable title."""
+
+import ast
+from pathlib import Path
+
+import harness
+from harness.checkers.claims.promises import CLAIM
+from harness.titles import TITLES, title
+
+SOURCES = Path(harness.__file__).parent
+
+
+def ids_in(path: Path) -> set[str]:
+    """Return the ids under which the functions of a file return checkers. The source is read
+    because many checks exist only under certain options, targets or faults."""
+    found = set()
+    for function in ast.walk(ast.parse(path.read_text())):
+        if not isinstance(function, ast.FunctionDef) or function.returns is None:
+            continue
+        if ast.unparse(function.returns) != "dict[str, Checker]":
+            continue
+        for node in ast.walk(function):
+            keys = node.keys if isinstance(node, ast.Dict) else []
+            keys = [node.slice] if isinstance(node, ast.Subscript) else keys
+            found |= {key.value for key in keys if isinstance(key, ast.Constant)}
+    return found
+
+
+def test_the_titles_are_those_of_the_built_in_checks():
+    files = [SOURCES / "judging/judge.py", *(SOURCES / "workloads").rglob("*.py")]
+    assert {CLAIM}.union(*map(ids_in, files)) == set(TITLES)
+
+
+def test_titles_are_distinct_and_short():
+    assert len(set(TITLES.values())) == len(TITLES)
+    assert max(map(len, TITLES.values())) <= 50
+    assert title("copies") == "Replicas converge"
+
+
+def test_a_check_of_a_plug_in_is_titled_by_its_id():
+    assert title("no-double_spend") == "No double spend"
+    assert title("TTL-bounds") == "TTL bounds"
+    assert title("-") == "-"
