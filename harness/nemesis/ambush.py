@@ -43,8 +43,8 @@ class AmbushArguments(TypedDict):
 
 
 class Ambush:
-    """A process is cut off from the others at the moment in which it does something rare, such as
-    handing over; clients still reach it."""
+    """Partition a process from its peers just as it takes a rare step, such as a planned failover.
+    Clients can still reach the process."""
 
     name = "ambush"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)

@@ -34,7 +34,7 @@ class Drift(victims.Victim):
 
 
 class ClockDrift:
-    """The clocks of a node run too fast or too slow, and so do its timers and leases."""
+    """Make a node's clocks run too fast or too slow, which also affects its timers and leases."""
 
     name = "clock-drift"
     traits = Traits(

@@ -43,8 +43,8 @@ class Freeze(victims.Victim):
 
 
 class ClockFreeze:
-    """The host of a node stands still with its clocks, as a paused virtual machine does, and goes
-    on as if no time had passed. Its wall clock is set right at once, or on healing."""
+    """Freeze a node's host and its clocks, like a paused virtual machine. The host resumes as if no
+    time had passed. Its wall clock is corrected immediately, or when the fault is healed."""
 
     name = "clock-freeze"
     traits = Traits(

@@ -22,7 +22,7 @@ class Jump(victims.Victim):
 
 
 class ClockJump:
-    """The wall clock of a node jumps forward or back, by between 30 ms and a minute."""
+    """Move a node's wall clock forward or back by between 30 ms and one minute."""
 
     name = "clock-jump"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"wall-clock"}), preloads=True)

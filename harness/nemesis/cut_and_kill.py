@@ -23,7 +23,8 @@ from harness.targets import Target
 
 
 class CutAndKill:
-    """A primary is cut off from the log, or from its replicas, and killed before that heals."""
+    """Partition a primary from its replicas or transaction log, then kill it during the
+    partition."""
 
     name = "cut-and-kill"
     traits = Traits(

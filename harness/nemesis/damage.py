@@ -47,8 +47,9 @@ class LogDamageArguments(DamageArguments, Last):
 
 
 class Damage:
-    """A process of the log is killed and a bit of its data flips, half of the time in its last
-    records; healing restarts it and waits until it is a voting member with intact data."""
+    """Kill a replica of the transaction log and flip one bit in its files. Half of the time the bit
+    is in the last records. Healing restarts the replica and waits until it is a voting member with
+    intact data."""
 
     name = "damage"
     traits = Traits(

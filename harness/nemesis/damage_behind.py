@@ -30,8 +30,9 @@ class DamageBehindArguments(WipeBehindArguments):
 
 
 class DamageBehind(WipeBehind):
-    """A process of the log is cut off for a moment. Then another one restarts with a flipped bit in
-    its last records, and the third is cut off instead of the first: the log must wait for it."""
+    """Make one transaction log replica lag, corrupt the second, and partition the third. The first
+    is partitioned briefly, and reconnects when the second restarts with a flipped bit in its last
+    records. The log must then wait for the third."""
 
     name = "damage-behind"
     takes = DamageBehindArguments

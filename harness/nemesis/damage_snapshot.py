@@ -26,7 +26,8 @@ UNUSABLE = re.compile(r"(\S+) can't be used")  # a snapshot, in the log of a pro
 
 
 class DamageSnapshot:
-    """A bit of a stored snapshot flips, and a replica restarts, which must begin with another."""
+    """Flip one bit in a stored snapshot and restart a replica, which must not load that
+    snapshot."""
 
     name = "damage-snapshot"
     traits = Traits(

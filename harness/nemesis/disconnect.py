@@ -18,8 +18,9 @@ from harness.targets import Target
 
 
 class Disconnect:
-    """A node loses its network as a whole, the control path included, as when a cable is pulled:
-    it has no address meanwhile, and its connections break."""
+    """Disconnect a node from the network entirely, as if its cable were pulled. The node has no
+    address during the fault, and all its connections break, including the harness's control
+    connection."""
 
     name = "disconnect"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"links"}), in_all=False)

@@ -66,8 +66,8 @@ def writer(victim: str, system: System[Any, Any]) -> str:
 
 
 class FailingSync:
-    """One sync of a process fails, and later ones lie as those of Linux do: what it covered can be
-    read, but is gone after a loss of power."""
+    """Make one fsync of a process fail, while later fsyncs report success, as on Linux. The data of
+    the failed fsync stays readable, but is lost when the power fails."""
 
     name = "failing-sync"
     traits = FAILING
@@ -88,7 +88,7 @@ class FailingSync:
 
 
 class FullDisk(FailingSync):
-    """The disk of a process is full: no file grows until healing."""
+    """Simulate a full disk for one process: no file can grow until the fault is healed."""
 
     name = "full-disk"
     call: DiskCall = "write"
@@ -99,8 +99,8 @@ class Unreadable(victims.Victim):
 
 
 class UnreadableDisk:
-    """A process is killed, and restarted on a disk that fails when it reads beyond a part of a
-    file. It must not go on with half of its data."""
+    """Kill a process and restart it on a disk that returns read errors partway through a file. The
+    process must not continue with partial data."""
 
     name = "unreadable-disk"
     traits = replace(FAILING, layer=Layer.PROCESSES)
@@ -177,7 +177,7 @@ class Stall(victims.Victim):
 
 
 class StalledDisk:
-    """The disk of one process takes seconds for each sync."""
+    """Make every fsync of one process take seconds."""
 
     name = "stalled-disk"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), in_all=False, preloads=True)

@@ -32,7 +32,7 @@ class FailoverArguments(TypedDict):
 
 
 class PromoteReplica:
-    """An operator promotes a replica (REPLICAOF NO ONE, or memorydb's hand-over by the primary).
+    """Promote a replica as an operator would (REPLICAOF NO ONE, or MemoryDB's planned failover).
 
     Faults do not affect the operator's control path, and clients use the new primary at once. A
     replica that active faults separate from the primary is preferred. Nodes that can reach the new
@@ -85,8 +85,8 @@ class PromoteReplica:
 
 
 class TakeOver(PromoteReplica):
-    """A replica makes itself the primary of its shard without a vote (CLUSTER FAILOVER TAKEOVER).
-    One that active faults separate from the primary is preferred."""
+    """Promote a cluster replica without an election (CLUSTER FAILOVER TAKEOVER). A replica that
+    active faults separate from the primary is preferred."""
 
     name = "takeover"
     traits = Traits(

@@ -39,7 +39,7 @@ class Drawn(victims.Victim):
 
 
 class Rewrite:
-    """BGREWRITEAOF: a node rewrites its append-only file, slowly, while other faults happen."""
+    """Make a node slowly rewrite its append-only file (BGREWRITEAOF) while other faults occur."""
 
     name = "rewrite"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
@@ -59,8 +59,8 @@ class Rewrite:
 
 
 class Resync:
-    """The replicas of a primary need a full synchronization, which is slow, while other faults
-    happen: by disk, diskless or on two channels, as the servers' options say."""
+    """Force a primary's replicas into a slow full resynchronization while other faults occur. The
+    servers' configuration determines whether it is disk-based, diskless or dual-channel."""
 
     name = "resync"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)

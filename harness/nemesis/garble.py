@@ -23,8 +23,8 @@ GARBLES = (CanGarble, "has no packets to repeat")
 
 
 class Garble:
-    """Packets between a process and the others come twice, or up to 20 ms late and so out of order.
-    TCP mends that, and takes it for congestion."""
+    """Duplicate and reorder the network packets of one process, delaying them by up to 20 ms. TCP
+    repairs the stream, and treats the disorder as congestion."""
 
     name = "garble"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)

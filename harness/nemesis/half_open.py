@@ -19,8 +19,8 @@ from harness.targets import Target
 
 
 class HalfOpen:
-    """The connections that a process has fall silent, as when a firewall has forgotten them. No end
-    hears that the other has closed, and new connections work."""
+    """Silently drop all traffic on a process's existing connections; new connections still work.
+    Neither end notices when the other end closes, as when a firewall loses its connection state."""
 
     name = "half-open"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)

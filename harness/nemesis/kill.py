@@ -22,7 +22,8 @@ KILLS = (CanKill, "can't kill processes")
 
 
 class Kill:
-    """SIGKILL of a node, or of another process of the target; healing restarts it."""
+    """Kill a node or another process of the target (SIGKILL); restart it when the fault is
+    healed."""
 
     name = "kill"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)

@@ -28,7 +28,7 @@ class Loss(links.OfLinks):
 
 
 class LossyLinks:
-    """All links of a process lose segments, which TCP retransmits with growing delays."""
+    """Drop some TCP segments on every link of one process, which causes retransmission delays."""
 
     name = "lossy"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))

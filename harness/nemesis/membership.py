@@ -43,9 +43,9 @@ class MembershipArguments(SlotsArguments):
 
 
 class Membership:
-    """A replica is taken out of its shard. It stays away or, if there are several shards, may
-    become the primary of a new one, to which slots move. On healing the slots move to another
-    shard, the new one is removed, and the node joins its old shard again."""
+    """Remove a replica from its shard, and add it back when the fault is healed. If there are
+    several shards, the node may meanwhile become the primary of a new shard and receive slots.
+    Healing then migrates those slots to another shard and removes the new shard."""
 
     name = "membership"
     traits = Traits(

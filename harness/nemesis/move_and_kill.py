@@ -34,8 +34,8 @@ class MoveAndKillArguments(SlotsArguments):
 
 
 class MoveAndKill:
-    """Slots begin to move, and the primary of one of the two shards is killed a moment later. The
-    target must have several shards."""
+    """Start a slot migration, then kill the primary of the source or destination shard. The target
+    must have several shards."""
 
     name = "move-and-kill"
     traits = Traits(

@@ -31,8 +31,8 @@ class Moving(TypedDict):
 
 
 class MoveReplica:
-    """CLUSTER REPLICATE: a replica follows the primary of another shard, with the data of its old
-    one until it has synchronized. Healing moves it back, unless it has become the primary."""
+    """Move a replica to another shard with CLUSTER REPLICATE. The replica holds its old shard's
+    data until it has synchronized. Healing moves it back, unless it has become the primary."""
 
     name = "move-replica"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"roles"}), in_all=False)

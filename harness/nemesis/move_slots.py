@@ -47,8 +47,8 @@ class SlotsArguments(Aimed):
 
 
 class MoveSlots:
-    """Slots move to another shard while clients use them, and back, until healing. The target must
-    have several shards (`--option shards=3`)."""
+    """Migrate hash slots back and forth between shards while clients use them. The target must have
+    several shards (`--option shards=3`)."""
 
     name = "move-slots"
     traits = Traits(layer=Layer.ROLES, disturbs=frozenset({"roles"}), moves_slots=True)

@@ -53,8 +53,9 @@ class FailoverArguments(TypedDict):
 
 
 class ServerFailover:
-    """The servers themselves make another node the primary: SENTINEL FAILOVER where Sentinels watch
-    it, CLUSTER FAILOVER in Redis Cluster, else FAILOVER (Redis 6.2 and later)."""
+    """Trigger the servers' own failover with SENTINEL FAILOVER, CLUSTER FAILOVER or FAILOVER. The
+    first is for Sentinel, the second for Redis Cluster, and the third for plain replication (Redis
+    6.2 and later)."""
 
     name = "server-failover"
     traits = Traits(
@@ -189,7 +190,7 @@ async def _another_primary(system: System[Environment, TakesCommands], before: S
 
 
 class ClientPause:
-    """CLIENT PAUSE … WRITE: a server holds back all writes until healing, or for 20 s."""
+    """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed, or for 20 s."""
 
     name = "client-pause"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
@@ -233,7 +234,7 @@ class Sleep(victims.Victim):
 
 
 class DebugSleep:
-    """DEBUG SLEEP: a server does nothing at all for a while, as one that is swapped out."""
+    """Block a server for a while with DEBUG SLEEP, as if it were swapped out."""
 
     name = "debug-sleep"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
@@ -272,8 +273,8 @@ class Setting(victims.Victim):
 
 
 class ConfigSet:
-    """CONFIG SET of a setting that makes a server refuse writes, cut off its replicas, or sync
-    later; healing gives back the value that it had."""
+    """Use CONFIG SET to make a server reject writes, disconnect its replicas or delay fsync.
+    Healing restores the previous value."""
 
     name = "config-set"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes", "links"}), in_all=False)

@@ -140,7 +140,7 @@ class Grudges(TypedDict):
 
 
 class Partition:
-    """A partition of a random kind."""
+    """Partition the network in a shape that is chosen at random."""
 
     name = "partition"
     traits = DRAWN
@@ -308,7 +308,7 @@ def _fits(
 
 
 class PartitionOne(Partition):
-    """One node is cut off from all others."""
+    """Partition one node from all other nodes."""
 
     name = "partition-one"
     kind = "one"
@@ -316,7 +316,7 @@ class PartitionOne(Partition):
 
 
 class PartitionPrimary(Partition):
-    """The primary is cut off from all other nodes."""
+    """Partition the primary from all other nodes."""
 
     name = "partition-primary"
     kind = "primary"
@@ -324,7 +324,7 @@ class PartitionPrimary(Partition):
 
 
 class PartitionHalves(Partition):
-    """The nodes are split into two halves."""
+    """Partition the nodes into two halves."""
 
     name = "partition-halves"
     kind = "halves"
@@ -332,7 +332,7 @@ class PartitionHalves(Partition):
 
 
 class PartitionMinority(Partition):
-    """A minority of the nodes is cut off from the majority."""
+    """Partition a minority of the nodes from the majority."""
 
     name = "partition-minority"
     kind = "minority"
@@ -340,7 +340,8 @@ class PartitionMinority(Partition):
 
 
 class PartitionRing(Partition):
-    """Every node sees a majority, but no two see the same one."""
+    """Partition the nodes so that each node reaches a majority, but no two reach the same
+    majority."""
 
     name = "partition-ring"
     kind = "ring"
@@ -348,7 +349,7 @@ class PartitionRing(Partition):
 
 
 class PartitionBridge(Partition):
-    """Two components of nodes, and one node connected to both."""
+    """Split the nodes into two groups, with one bridge node that can reach both."""
 
     name = "partition-bridge"
     kind = "bridge"
@@ -356,7 +357,7 @@ class PartitionBridge(Partition):
 
 
 class PartitionOneWay(Partition):
-    """The links between the primary and the other nodes are cut in one direction."""
+    """Block traffic between the primary and the other nodes in one direction only."""
 
     name = "partition-one-way"
     kind = "one-way"
@@ -364,7 +365,7 @@ class PartitionOneWay(Partition):
 
 
 class PartitionClient(Partition):
-    """Some client hosts are cut off from the primary."""
+    """Partition some client hosts from the primary."""
 
     name = "partition-client"
     kind = "client"
@@ -372,7 +373,7 @@ class PartitionClient(Partition):
 
 
 class PartitionReplicas(Partition):
-    """The primary of a shard of a cluster is cut off from its replicas, not from other shards."""
+    """Partition the primary of a cluster shard from its replicas, but not from other shards."""
 
     name = "partition-replicas"
     kind = "replicas"
@@ -380,7 +381,7 @@ class PartitionReplicas(Partition):
 
 
 class PartitionPrimaries(Partition):
-    """A minority of the primaries of a cluster is cut off from all other nodes."""
+    """Partition a minority of a cluster's primaries from all other nodes."""
 
     name = "partition-primaries"
     kind = "primaries"
@@ -388,7 +389,7 @@ class PartitionPrimaries(Partition):
 
 
 class PartitionBus(Partition):
-    """A primary is cut off from the cluster bus alone: clients and its replicas still reach it."""
+    """Block only the cluster bus of a primary; clients and its replicas can still reach it."""
 
     name = "partition-bus"
     kind = "bus"
@@ -396,7 +397,7 @@ class PartitionBus(Partition):
 
 
 class PartitionLog(Partition):
-    """The primary is cut off from the log only."""
+    """Partition the primary from the transaction log, leaving its other links intact."""
 
     name = "partition-log"
     kind = "log"
@@ -404,7 +405,7 @@ class PartitionLog(Partition):
 
 
 class PartitionAcks(Partition):
-    """The links from the log to the primary are cut, but not those from the primary to the log."""
+    """Block traffic from the transaction log to the primary, but not in the other direction."""
 
     name = "partition-acks"
     kind = "acks"
@@ -412,7 +413,7 @@ class PartitionAcks(Partition):
 
 
 class PartitionAzs(Partition):
-    """One process of the log is cut off from the others of the log, but not from the nodes."""
+    """Partition one transaction log replica from the other log replicas, but not from the nodes."""
 
     name = "partition-azs"
     kind = "azs"
@@ -420,7 +421,8 @@ class PartitionAzs(Partition):
 
 
 class PartitionAz(Partition):
-    """One process of the log is cut off from all other processes."""
+    """Isolate one replica of the transaction log (an availability zone) from all other
+    processes."""
 
     name = "partition-az"
     kind = "az"

@@ -61,7 +61,8 @@ class PauseProbe:
 
 
 class Pause:
-    """SIGSTOP of a process; healing sends SIGCONT, and its queued requests are processed."""
+    """Pause a process with SIGSTOP, and resume it with SIGCONT when the fault is healed. The
+    process then handles its queued requests."""
 
     name = "pause"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))

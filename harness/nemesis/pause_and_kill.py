@@ -38,7 +38,7 @@ class Pauses(victims.Victim):
 
 
 class PauseAndKill:
-    """The replicas of a shard are paused, its primary is killed, and they go on at one moment."""
+    """Pause a shard's replicas, kill its primary, then resume all the replicas at once."""
 
     name = "pause-and-kill"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)

@@ -28,7 +28,7 @@ class PauseLeaseArguments(TypedDict):
 
 
 class PauseAtLease:
-    """SIGSTOP of the primary, three times, each for about as long as its lease.
+    """Pause the primary three times (SIGSTOP), each time for about the length of its leader lease.
 
     Requests queued on its sockets meanwhile must not be answered from stale state.
     """

@@ -22,7 +22,7 @@ POWER = (CanCutPower, "can't cut the power of machines")
 
 
 class PowerLoss:
-    """The host of a node loses power, which healing restores."""
+    """Simulate a power failure on one node's host; power returns when the fault is healed."""
 
     name = "power"
     traits = Traits(
@@ -50,7 +50,7 @@ class PowerLoss:
 
 
 class PowerLossOfAll:
-    """All hosts lose power at once, which healing restores."""
+    """Simulate a power failure on all hosts at once; power returns when the fault is healed."""
 
     name = "power-all"
     traits = Traits(

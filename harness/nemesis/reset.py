@@ -15,8 +15,8 @@ from harness.targets import Target
 
 
 class Reset:
-    """All connections of a node are reset at once, those of clients and, where the environment can
-    reset them, those to other processes; all may connect again."""
+    """Reset all connections of a node at once; reconnecting is allowed. This affects client
+    connections and, if the environment supports it, connections to other processes."""
 
     name = "reset"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))

@@ -14,7 +14,7 @@ from harness.targets import Target
 
 
 class Restart:
-    """SIGKILL of a node, or of another process of the target, which is restarted at once."""
+    """Kill a node or another process of the target (SIGKILL), and restart it immediately."""
 
     name = "restart"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)

@@ -36,8 +36,8 @@ class Delay(links.OfLinks):
 
 
 class SlowLinks:
-    """All links of a process are delayed, with jitter; only those of clients where an environment
-    can't delay the links between nodes, which the history then says."""
+    """Add latency and jitter to every network link of one process. If the environment cannot delay
+    traffic between nodes, only client links are delayed, and the history records that."""
 
     name = "slow"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), widens=True)

@@ -25,7 +25,7 @@ class SlowDiskArguments(TypedDict):
 
 
 class SlowDisk:
-    """The disks of all processes take long to sync."""
+    """Slow down fsync for all processes."""
 
     name = "slow-disk"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"disks"}), widens=True, preloads=True)

@@ -37,8 +37,8 @@ class SplitArguments(victims.Victim):
 
 
 class SplitAndKill:
-    """A process of the log is cut off from the others of the log, and soon the primary is killed:
-    what only that process has is lost."""
+    """Partition one transaction log replica from the other log replicas, then kill the primary.
+    Entries that only the partitioned replica holds are lost."""
 
     name = "split-and-kill"
     traits = Traits(

@@ -29,7 +29,7 @@ class Throttling(links.OfLinks):
 
 
 class Throttle:
-    """The links of a node, or those in one direction, carry only so many bytes a second each."""
+    """Limit the bandwidth of each network link of one node, in one or both directions."""
 
     name = "throttle"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)

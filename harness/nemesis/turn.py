@@ -32,8 +32,8 @@ class TurnArguments(victims.Victim):
 
 
 class PartitionTurn:
-    """The links from the log, or from the replicas, to the primary are cut for a moment, and then
-    those in the other direction."""
+    """Briefly block traffic to the primary, then block traffic from the primary instead. The
+    affected links are those to the transaction log, or to the replicas."""
 
     name = "partition-turn"
     traits = NAMED

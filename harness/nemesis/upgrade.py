@@ -28,9 +28,9 @@ class UpgradeArguments(TypedDict):
 
 
 class Upgrade:
-    """Processes are restarted with the next version of their software, one after the other: the
-    replicas, the primary, which hands over before, then the others. Redis and Valkey need `--option
-    upgrade-to=PATH`."""
+    """Perform a rolling upgrade: restart each process with the next version of its software. The
+    order is the replicas, the primary (after a planned failover), then the other processes. Redis
+    and Valkey need `--option upgrade-to=PATH`."""
 
     name = "upgrade"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)

@@ -34,8 +34,8 @@ class WipeArguments(TypedDict):
 
 
 class Wipe:
-    """A process of the log is killed and its disk erased; healing restarts it and waits until it
-    is readmitted as a voting member."""
+    """Kill a replica of the transaction log and erase its disk. Healing restarts the replica and
+    waits until it is readmitted as a voting member."""
 
     name = "wipe"
     traits = Traits(

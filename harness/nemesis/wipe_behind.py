@@ -43,8 +43,9 @@ class WipeBehindArguments(TypedDict):
 
 
 class WipeBehind:
-    """A process of the log is cut off for a moment. Then another one restarts with an empty disk,
-    and the third is cut off instead of the first: the log must wait for it."""
+    """Make one transaction log replica lag, erase the second's disk, and partition the third. The
+    first is partitioned briefly, and reconnects when the second restarts with an empty disk. The
+    log must then wait for the third."""
 
     name = "wipe-behind"
     traits = Traits(

@@ -1,4 +1,4 @@
-"""An application of the user's: it sends the operations, which were recorded on their way.
+"""Record and check the commands that your own application sends (`--application`).
 
 So this workload draws nothing and sends nothing. It only says what the operations mean, and what is
 claimed of them.

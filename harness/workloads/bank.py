@@ -1,5 +1,5 @@
-"""A bank: transfers between accounts of one slot, by WATCH and MULTI and by scripts, and reads of
-all balances."""
+"""Transfer money between accounts with WATCH/MULTI and Lua scripts, and read all balances. The
+accounts of a bank are in one hash slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Arbitrary commands: generated from the server's COMMAND DOCS, checked by a model of its version.
+"""Send random commands generated from COMMAND DOCS, and check the replies against a model. The
+model follows the server's version.
 
 AWS tests MemoryDB like this ("Amazon MemoryDB: A Fast and Durable Memory-First Cloud Database",
 SIGMOD 2024, section 7): commands from the engine's specification with biased arguments, on few

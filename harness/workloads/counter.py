@@ -1,4 +1,4 @@
-"""Counters: increments by positive amounts, whose sums are answered and read."""
+"""Increment and read counters, and check the returned totals. Increments are positive."""
 
 from __future__ import annotations
 

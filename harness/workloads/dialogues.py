@@ -1,4 +1,4 @@
-"""Dialogues: one client on several connections, with arbitrary commands on keys of its own.
+"""Run random command sequences that interleave several connections on a private set of keys.
 
 Many faults of a server need two clients that do just the right thing at just the right time: one
 watches a key that another one then renames; one reads what another one has written a millisecond

@@ -1,4 +1,4 @@
-"""The keys of a node as a set: keys that are created and deleted, and reads of all of them.
+"""Create and delete keys, and check the results of KEYS, SCAN, DBSIZE and RANDOMKEY.
 
 KEYS, SCAN, DBSIZE and RANDOMKEY name no key. A server that holds replies back for the keys that a
 command names may show by these what is not committed, and be found right by all other workloads.

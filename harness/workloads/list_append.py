@@ -1,4 +1,4 @@
-"""Transactions that read several lists of one slot and append to them, by MULTI and by scripts."""
+"""Run transactions (MULTI and Lua scripts) that read and append to several lists in one slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Locks that expire, with fencing tokens.
+"""Acquire and release locks that have a TTL and a fencing token.
 
 An owner that was paused does not know that its lock has expired, and no lock server can tell it. So
 each grant comes with a token that grows, by which a storage can refuse whoever comes late (Martin

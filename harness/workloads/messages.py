@@ -1,4 +1,4 @@
-"""Messages of channels: clients publish, alone or together with a write, and others listen."""
+"""Publish Pub/Sub messages, alone or together with a write, and check their delivery."""
 
 from __future__ import annotations
 

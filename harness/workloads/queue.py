@@ -1,4 +1,4 @@
-"""Queues: pushes of unique elements, and blocking pops.
+"""Use lists as queues: push unique elements, and remove them with blocking pops.
 
 A wrong order is seen only when elements are popped, so a new queue begins after a few of them
 (`ELEMENTS_A_KEY`). An element that BLMOVE takes is in another list then, which is read in the end,

@@ -1,4 +1,4 @@
-"""Registers: read, write and compare-and-set over independent keys."""
+"""Read, write and compare-and-set independent keys, and check linearizability."""
 
 from __future__ import annotations
 

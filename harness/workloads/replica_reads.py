@@ -1,4 +1,4 @@
-"""Lists: appends at the primary, reads at the primary and at every node.
+"""Append to lists on the primary, and read them from the primary and from every replica.
 
 A transaction appends a value and stores it as the last one under another key, and a transaction
 reads both: where they differ, a node shows a part of a transaction. The claims are separate, so

@@ -1,4 +1,4 @@
-"""Transactions that read and write several registers of one slot, by MULTI and by scripts."""
+"""Run transactions (MULTI and Lua scripts) that read and write several keys in one slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions: clients that append to lists at the primary, and read them at replicas."""
+"""Append to lists on the primary and read them from replicas, to test session guarantees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sets: unique elements are added, and read back to find lost, duplicate and stale ones.
+"""Add unique elements to sets and read them back, to detect data loss, duplicates and stale reads.
 
 The questions whether an element is there are moves of it to where it is, which change nothing: the
 answer of such a write shows data as that of a read does.

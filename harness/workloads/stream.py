@@ -1,4 +1,4 @@
-"""Streams as queues: entries are added, and delivered to the consumers of one group.
+"""Use streams as queues: add entries, and deliver them to the members of a consumer group.
 
 What became of an entry is seen only by those who ask. So some are claimed by other consumers, and
 acknowledged later, one after the other, and at any time somebody asks for whom one is pending.

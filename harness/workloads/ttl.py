@@ -1,4 +1,4 @@
-"""Keys that expire: present until their deadline, absent after it.
+"""Set keys with a TTL, and check that each key exists before its expiry time and not after.
 
 Near a deadline no answer is wrong, as the clocks of servers and harness differ. So keys are read
 long enough to be certainly gone, and the newest acknowledged ones once more in the end: an expired

@@ -16,8 +16,10 @@ SHORT_LEASE_MS = 100  # half of it is the shortest
 
 DESCRIBED: Mapping[str, str] = {
     **{name: text for name, text in described(Settings).items() if name != "requirepass"},
-    "snapshots": f"entries of the log between two snapshots, 0: none [{SNAPSHOTS}]",
-    "shards": "shards, each with a log of its own; nodes are dealt to them in turn [1]",
+    "snapshots": "number of transaction log entries between snapshots; 0 disables snapshots "
+    f"[{SNAPSHOTS}]",
+    "shards": "number of shards, each with its own transaction log; nodes are assigned to them "
+    "round-robin [1]",
 }
 
 

@@ -47,7 +47,7 @@ START_TIMEOUT_S = 20.0
 
 
 class MemoryDB(OperatorCommands):
-    """The reference implementation of Amazon MemoryDB: one shard, or several.
+    """This project's reference implementation of Amazon MemoryDB, with one or more shards.
 
     It tolerates the loss of one AZ at a time; an AZ that lost its disk is lost until the others
     have readmitted it as a voting member. Besides the options of a node there is `snapshots`: a
@@ -145,8 +145,12 @@ class MemoryDB(OperatorCommands):
         if not disturbs:  # the fault may do anything, such as FLUSHALL
             return None
         if fault == "clock-freeze":
-            return Promise("a lease is measured by a clock that must run", binds=False)
-        return Promise("primaries are linearizable, and nothing that was acknowledged is lost")
+            return Promise(
+                "leader leases are safe only while the primary's clock keeps running", binds=False
+            )
+        return Promise(
+            "operations on primaries are linearizable, and no acknowledged write is lost"
+        )
 
     def describe(self) -> TargetInfo:
         options, error_ms = dict(self.options.options), self.clock_error_ms

@@ -46,9 +46,9 @@ FAILOVER_S = 15.0
 JOIN_S = 5.0
 MEET_S = 0.3  # until a node is asked again whom it has met
 OWN: Mapping[str, str] = {
-    "shards": "how many; nodes are dealt to them in turn [3]",
-    "moves": "how slots move: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis 8.4), or "
-    "abandoned, which is classic and given up half-way [classic]",
+    "shards": "number of shards; nodes are assigned to them round-robin [3]",
+    "moves": "slot migration method: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis "
+    "8.4), or abandoned (a classic migration that stops halfway) [classic]",
 }
 TIMEOUT = "cluster-node-timeout"
 SHORT_TIMEOUTS = {
@@ -58,9 +58,9 @@ SHORT_TIMEOUTS = {
 
 
 class Cluster(Vanilla):
-    """Shards of `redis-server` or `valkey-server` (`--binary`) in cluster mode, made by CLUSTER
-    commands; or, with `--nodes`, a cluster that already runs, of which one node suffices. Clients
-    route by slot, and follow MOVED and ASK. Failovers happen without an operator."""
+    """Redis Cluster or Valkey Cluster, with automatic failover. The harness creates the cluster
+    from `redis-server` or `valkey-server` (`--binary`), or attaches to a running cluster
+    (`--nodes`; one address is enough). Clients route by slot, and follow MOVED and ASK."""
 
     name = "cluster"
     elects = True

@@ -11,37 +11,58 @@ from msgspec.structs import replace
 from harness.targets import Disturbance, Hunting, Promise, Trial, Weakness
 
 _SYNCED: Final = Promise(
-    "with appendfsync always nothing that was acknowledged is lost; with everysec about a second, "
-    "and two while the disk is busy"
+    "with appendfsync always, no acknowledged write is lost; with everysec, about one second of "
+    "writes can be lost, or two seconds if the disk is busy"
 )
-_EXPIRY: Final = Promise("keys expire by the wall clock of the primary, however wrong that is")
-_STALLED: Final = Promise("a server that stalls keeps its data, and its role unless it is replaced")
+_EXPIRY: Final = Promise(
+    "keys expire according to the primary's wall clock, even if that clock is wrong"
+)
+_STALLED: Final = Promise(
+    "a stalled server keeps its data, and keeps its role unless a failover replaces it"
+)
 BY_FAULT: Final[Mapping[str, Promise]] = {
     "failing-sync": Promise(
-        "a server ends, or refuses writes, when a sync fails, but trusts the next one", binds=False
+        "after a failed fsync a server exits or rejects writes, but it trusts the next "
+        "successful fsync, so data can be lost",
+        binds=False,
     ),
     "full-disk": Promise(
-        "writes are refused until the append-only file can grow; with appendfsync always the "
-        "server ends"
+        "a server rejects writes until its append-only file can grow again; with appendfsync "
+        "always, the server exits"
     ),
-    "unreadable-disk": Promise("a server that can't read its append-only file does not start"),
+    "unreadable-disk": Promise("a server that cannot read its append-only file does not start"),
     "slow-disk": _SYNCED,
     "stalled-disk": _SYNCED,
-    "rewrite": Promise("a rewrite loses nothing, whenever it ends"),
+    "rewrite": Promise(
+        "a rewrite of the append-only file loses no data, even if it is interrupted"
+    ),
     # These end no process and promote no replica, so the guarantee for their kind does not apply.
     "pause": _STALLED,
     "client-pause": _STALLED,
     "debug-sleep": _STALLED,
-    "config-set": Promise("a server may refuse writes or sync later, but keeps what it holds"),
-    "move-slots": Promise("a slot migration loses no key, and each key is at one node at a time"),
-    "move-replica": Promise("a replica takes the data of its new primary, and drops its own"),
+    "config-set": Promise(
+        "a server may reject writes or delay fsync, but it keeps its existing data"
+    ),
+    "move-slots": Promise(
+        "a slot migration loses no keys, and each key is on only one node at a time"
+    ),
+    "move-replica": Promise(
+        "a replica discards its own data and copies the data of its new primary"
+    ),
 }
 BY_DISTURBANCE: Final[Mapping[Disturbance, Promise]] = {
     "wall-clock": _EXPIRY,
     "disks": _SYNCED,
-    "roles": Promise("replication is asynchronous: a new primary may lack acknowledged writes"),
-    "processes": Promise("with appendfsync always a server comes back with all it acknowledged"),
-    "links": Promise("a primary keeps what it acknowledged while it is one, and replicas catch up"),
+    "roles": Promise(
+        "replication is asynchronous, so a new primary may be missing acknowledged writes"
+    ),
+    "processes": Promise(
+        "with appendfsync always, a restarted server has every write that it acknowledged"
+    ),
+    "links": Promise(
+        "a node keeps its acknowledged writes for as long as it remains the primary, and "
+        "replicas eventually catch up"
+    ),
 }
 
 

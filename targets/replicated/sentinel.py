@@ -48,28 +48,29 @@ READY_S = 30.0  # a Sentinel that missed a replica at first looks for more after
 FAILOVER_S = 15.0
 ASK_S = 0.5
 OWN: Mapping[str, str] = {
-    "sentinels": "how many, dealt to the nodes' hosts in turn [3]",
-    "quorum": "how many Sentinels must find the primary down [2]",
-    "down-after-milliseconds": "after what time without an answer a server is down [1000]",
-    "failover-timeout": "in ms: how long a failover may take, and half the time to the next [6000]",
+    "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin [3]",
+    "quorum": "number of Sentinels that must agree that the primary is down [2]",
+    "down-after-milliseconds": "time without a reply, in ms, after which a Sentinel considers a "
+    "server down [1000]",
+    "failover-timeout": "time limit of a failover in ms; a retry waits twice as long [6000]",
 }
 
 TIMES = ("down-after-milliseconds", "failover-timeout")
 
 
 class Sentinel(Vanilla):
-    """A `redis-server` or `valkey-server` (`--binary`) with replicas, and Sentinels of the same
-    version; or those that already run, with `--nodes` or in containers. Clients ask the Sentinels
-    for the primary; a killed or separated primary is replaced without an operator."""
+    """A Redis or Valkey primary with replicas, and Sentinels for automatic failover. The harness
+    starts them all from one binary (`--binary`), or attaches to running ones (`--nodes`, or
+    containers). Clients query the Sentinels for the primary's address."""
 
     name = "sentinel"
     elects = True
     settings = {
         **OWN,
-        "failover": "coordinated: the primary hands over when Sentinels are told to fail over "
+        "failover": "mode of SENTINEL FAILOVER: forced, or coordinated with the current primary "
         "(Valkey 9.0 and later) [forced]",
-        "balancer": "clients connect through HAProxy, which finds the primary by the nodes' own "
-        "`role`, or by asking the `sentinels`",
+        "balancer": "connect clients through HAProxy, which finds the primary by querying each "
+        "node (`role`) or the Sentinels (`sentinels`)",
         **Vanilla.settings,
     }
 

@@ -74,10 +74,10 @@ class Vanilla(OperatorFailover):
     hunting = promises.HUNTING
     promise_under = staticmethod(promises.promise_under)
     settings: Mapping[str, str] = {
-        "upgrade-to": "the binaries that the fault `upgrade` replaces the first with, in turn, "
-        "separated by commas",
-        "NAME": "any option of redis.conf, with its value; the harness sets addresses, folders and "
-        "passwords itself",
+        "upgrade-to": "comma-separated server binaries that the `upgrade` fault switches to, in "
+        "order",
+        "NAME": "any redis.conf directive and its value, except addresses, directories and "
+        "passwords, which the harness sets",
     }
     alarms = (
         "BUG REPORT START",
@@ -274,13 +274,14 @@ class Vanilla(OperatorFailover):
 
 
 class Redis(Vanilla):
-    """A `redis-server`, or any server that takes its options; with `--command` any that speaks
-    RESP, INFO, ROLE and REPLICAOF."""
+    """A Redis primary with replicas (`redis-server` or a compatible server). With `--command`, any
+    RESP server that supports INFO, ROLE and REPLICAOF, and echoes the argument of PING."""
 
     by_command = Commanded
     by_sentinels = "sentinel"
     settings = {
-        "chained": "yes: each replica but the first follows the one before it [no]",
+        "chained": "yes: use chained replication, in which each replica after the first "
+        "replicates from the previous replica [no]",
         **Vanilla.settings,
     }
 
@@ -328,7 +329,7 @@ class Redis(Vanilla):
 
 
 class Valkey(Redis):
-    """A `valkey-server`."""
+    """A Valkey primary with replicas (`valkey-server`)."""
 
     name = "valkey"
     kind = "valkey"

@@ -25,7 +25,7 @@ BUGS = Bugs()
 def appends_not_fenced(
     right: Right, hit: Hit, proposals: Proposals, connection: Any, ask: Propose
 ) -> None:
-    """The log accepts what a superseded primary appends."""
+    """The transaction log accepts appends from a primary that has been replaced."""
     last = proposals._store.index.last_id
     if proposals._replica.terms.leads and ask.epoch < last.epoch and ask.first > ask.epoch:
         hit()
@@ -38,7 +38,7 @@ def appends_not_fenced(
 
 @BUGS.replaces(Requests, "_refused")
 def refused_and_tried_again(right: Right, hit: Hit, requests: Requests, refusal: Refusal) -> None:
-    """A primary whose append was refused tries it again, after the entry that is the last now."""
+    """A primary retries a rejected append at the new end of the log instead of stepping down."""
     proposal = requests._proposals.get(refusal.number)
     leader = requests.leader
     if proposal is None or leader is None or proposal.batch.epoch == proposal.batch.first:
@@ -56,8 +56,8 @@ def refused_and_tried_again(right: Right, hit: Hit, requests: Requests, refusal:
 def checked_before_written(
     right: Right, hit: Hit, proposals: Proposals, connection: Any, ask: Propose
 ) -> None:
-    """Of two leadership entries that arrive at once, the log checks both before it writes one: both
-    nodes become the primary."""
+    """A race in the transaction log lets two nodes win the same election. The log validates two
+    concurrent leadership entries before it writes either."""
     index = proposals._store.index
     if ask.epoch != ask.first or index.last_id.n != ask.first:
         right(proposals, connection, ask)
@@ -71,7 +71,7 @@ def checked_before_written(
 def uncommitted_delivered(
     right: Right, hit: Hit, feeds: Feeds, connection: Any, feed: Feed
 ) -> None:
-    """The log delivers entries that are not committed."""
+    """The transaction log delivers uncommitted entries to its readers."""
     commit = feeds._commit
     known, commit._known = commit._known, feeds._store.last
     try:
@@ -86,7 +86,7 @@ def uncommitted_delivered(
 def acknowledged_before_fsync(
     right: Right, hit: Hit, store: Store, records: Sequence[Record]
 ) -> None:
-    """An AZ acknowledges entries that are not on its disk yet."""
+    """A transaction log replica acknowledges entries before they are synced to its disk."""
     durable = store.durable
     right(store, records)
     if not records:
@@ -103,7 +103,7 @@ def acknowledged_before_fsync(
 
 @BUGS.replaces(Leader, "_advance")
 def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
-    """The log commits entries that only one AZ has."""
+    """The transaction log commits entries that only one of its three replicas has stored."""
     quorum, before = leader._quorum, leader._commit.index
     leader._quorum = 1
     try:
@@ -116,7 +116,7 @@ def one_az_is_enough(right: Right, hit: Hit, leader: Leader) -> None:
 
 @BUGS.replaces(Terms, "_is_new_enough")
 def damaged_records_forgotten(right: Right, hit: Hit, terms: Terms, vote: Vote) -> bool:
-    """An AZ whose records were damaged votes as if it had never acknowledged them."""
+    """A log replica with corrupted records votes as if it had never acknowledged those records."""
     index = terms._store.index
     is_new_enough = (vote.last_term, vote.last_index) >= (index.term_at(index.last), index.last)
     if is_new_enough and not right(terms, vote):

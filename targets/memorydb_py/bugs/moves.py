@@ -31,7 +31,7 @@ BUGS = Bugs()
 def new_keys_not_copied(
     right: Right, hit: Hit, exports: Exports, effects: Sequence[Sequence[bytes]]
 ) -> None:
-    """Keys that are created while their slot is copied are not."""
+    """Keys created during a slot migration are not copied to the destination shard."""
     moves, commands = exports._moves, exports._node.engine.commands
     for move in exports.under_way:
         out = moves.outgoing[move]
@@ -43,7 +43,7 @@ def new_keys_not_copied(
 def last_writes_not_forwarded(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
 ) -> None:
-    """The shard that gets slots loses the last writes before they are its own."""
+    """The destination shard of a slot migration loses the last writes before it takes ownership."""
     right(its, upto, vars(its).pop("late", ()))
     right(its, upto, [part for part in parts if part[0]])
     vars(its)["late"] = late = [part for part in parts if not part[0]]
@@ -55,7 +55,7 @@ def last_writes_not_forwarded(
 def deletions_not_forwarded(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
 ) -> None:
-    """Keys that are deleted while their slot moves are there again afterwards."""
+    """Keys deleted during a slot migration reappear on the destination shard."""
     _without(right, hit, its, upto, parts, lambda n, effect: effect[0] in (b"DEL", b"UNLINK"))
 
 
@@ -63,7 +63,8 @@ def deletions_not_forwarded(
 def first_effect_forwarded(
     right: Right, hit: Hit, its: Incoming, upto: int, parts: Sequence[entries.Part]
 ) -> None:
-    """A transaction is executed while its slot moves: the new owner gets only its first effect."""
+    """During a slot migration, only the first write of a transaction reaches the destination
+    shard."""
     _without(right, hit, its, upto, parts, lambda n, effect: n > 0)
 
 
@@ -82,7 +83,7 @@ def _without(
 
 @BUGS.replaces(PythonEngine, "recreated")
 def deadlines_not_copied(right: Right, hit: Hit, engine: PythonEngine, key: bytes) -> Command:
-    """Keys that move with their slot lose their times to live."""
+    """Keys lose their TTL when their slot is migrated."""
     command: Command = right(engine, key)
     if command[0] != b"RESTORE" or command[2] == b"0":
         return command
@@ -99,7 +100,7 @@ def slots_of(command: Command, spec: CommandSpec[Any]) -> list[int]:
 
 @BUGS.replaces(Moves, "apply")
 def old_owner_serves_on(right: Right, hit: Hit, moves: Moves, n: int, entry: Any) -> bool:
-    """The old owner of slots answers for them a moment longer."""
+    """The source shard briefly keeps serving slots after their migration is committed."""
     if not isinstance(entry, entries.Commit):
         return bool(right(moves, n, entry))
     hit()
@@ -119,7 +120,7 @@ def old_owner_serves_on(right: Right, hit: Hit, moves: Moves, n: int, entry: Any
 def writes_while_slots_are_handed_over(
     right: Right, hit: Hit, routing: Routing, command: Command, spec: CommandSpec[Any]
 ) -> bool:
-    """The old owner goes on serving slots while their hand-over is being committed."""
+    """The source shard keeps serving slots while their change of ownership is being committed."""
     waits: bool = right(routing, command, spec)
     if waits and routing.frozen and all(map(routing._shard.slots.owns, slots_of(command, spec))):
         hit()
@@ -129,7 +130,7 @@ def writes_while_slots_are_handed_over(
 
 @BUGS.replaces(Mover, "_look")
 def unfinished_moves_committed(right: Right, hit: Hit, mover: Mover) -> None:
-    """A new primary hands over slots that its predecessor had not finished copying."""
+    """A new primary commits a slot migration that the previous primary had not finished copying."""
     for move, out in mover._node.shard.moves.outgoing.items():
         if move not in mover._work and not out.committed:
             hit()
@@ -139,7 +140,7 @@ def unfinished_moves_committed(right: Right, hit: Hit, mover: Mover) -> None:
 
 @BUGS.replaces(Mover, "_look")
 def moves_not_aborted(right: Right, hit: Hit, mover: Mover) -> None:
-    """A new primary does not abort the moves that its predecessor had begun."""
+    """A new primary does not abort the slot migrations that the previous primary started."""
     outgoing = mover._node.shard.moves.outgoing
     begun = {m: out for m, out in outgoing.items() if m not in mover._work and not out.committed}
     for move in begun:
@@ -151,7 +152,7 @@ def moves_not_aborted(right: Right, hit: Hit, mover: Mover) -> None:
 
 @BUGS.replaces(Routing, "is_foreign")
 def replicas_answer_for_moved_slots(right: Right, hit: Hit, routing: Routing, slot: int) -> bool:
-    """Replicas of the old owner go on answering reads of slots that have moved."""
+    """Replicas of the source shard keep serving reads for slots that have been migrated away."""
     foreign: bool = right(routing, slot)
     if foreign and routing._shard.role == "replica":
         hit()
@@ -163,14 +164,14 @@ def replicas_answer_for_moved_slots(right: Right, hit: Hit, routing: Routing, sl
 def taken_over_before_the_commit(
     right: Right, hit: Hit, imports: Imports, move: str, its: Incoming, *batch: Any
 ) -> bool | None:
-    """A shard takes over slots as soon as it has received keys of them."""
+    """The destination shard takes ownership of slots as soon as their first keys arrive."""
     owns: bool | None = right(imports, move, its, *batch)
     return _wrongly_owned(hit, owns, wrong=owns is None and bool(its.copied))
 
 
 @BUGS.replaces(Imports, "_receive")
 def aborted_moves_taken_over(right: Right, hit: Hit, imports: Imports, *batch: Any) -> bool | None:
-    """A shard takes over slots whose old owner has aborted the move."""
+    """The destination shard takes ownership of slots although the source aborted the migration."""
     owns: bool | None = right(imports, *batch)
     return _wrongly_owned(hit, owns, wrong=owns is False)
 
@@ -186,15 +187,14 @@ def _wrongly_owned(hit: Hit, owns: bool | None, *, wrong: bool) -> bool | None:
 
 @BUGS.replaces(PythonEngine, "forget")
 def moved_keys_kept(right: Right, hit: Hit, engine: PythonEngine, keys: Iterable[bytes]) -> None:
-    """The old owner keeps the keys of slots that have moved, and has them again when the slots come
-    back."""
+    """The source shard keeps the keys of migrated slots, so they reappear if the slots return."""
     if any(key in engine.keys for key in keys):
         hit()
 
 
 @BUGS.replaces(Moves, "apply")
 def keys_of_aborted_moves_kept(right: Right, hit: Hit, moves: Moves, n: int, entry: Any) -> bool:
-    """A shard keeps what it has received of a move that was aborted."""
+    """The destination shard keeps the keys that it received from an aborted slot migration."""
     if isinstance(entry, entries.Drop) and (its := moves.incoming.get(entry.move)) is not None:
         if its.copied:
             hit()
@@ -208,7 +208,7 @@ def keys_of_aborted_moves_kept(right: Right, hit: Hit, moves: Moves, n: int, ent
 async def resumed_too_early(
     right: Right, hit: Hit, imports: Imports, move: str, its: Incoming
 ) -> None:
-    """A new primary that goes on taking slots over receives the last writes twice."""
+    """A new primary that resumes an incoming slot migration applies the last writes twice."""
     if its.copied:
         hit()
         its = imports._node.shard.moves.incoming[move] = replace(its, upto=its.upto - AGAIN)

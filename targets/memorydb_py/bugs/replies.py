@@ -21,7 +21,7 @@ BUGS = Bugs()
 def reply_before_commit(
     right: Right, hit: Hit, execution: Execution, session: Connection | None, outcome: Outcome
 ) -> int:
-    """Writes are answered before the log has acknowledged them."""
+    """The primary acknowledges a write before the transaction log has committed it."""
     position: int = right(execution, session, outcome)
     if outcome.effects and session is not None:
         hit()
@@ -31,7 +31,7 @@ def reply_before_commit(
 
 @BUGS.replaces(Tracker, "position")
 def reads_not_held(right: Right, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
-    """Reads do not wait until the values that they show are committed."""
+    """Reads return values that are not yet committed."""
     if right(tracker, keys):
         hit()
     return 0
@@ -39,7 +39,7 @@ def reads_not_held(right: Right, hit: Hit, tracker: Tracker, keys: Iterable[byte
 
 @BUGS.replaces(Tracker, "position")
 def first_key_only(right: Right, hit: Hit, tracker: Tracker, keys: Iterable[bytes]) -> int:
-    """Reads of several keys wait for writes of the first one only."""
+    """A multi-key read waits only for the first key's pending writes to commit."""
     every = list(keys)
     first: int = right(tracker, every[:1])
     if right(tracker, every) > first:
@@ -56,7 +56,7 @@ def no_ops_not_held(
     spec: CommandSpec[Any],
     out: Outcome,
 ) -> None:
-    """Writes that change nothing, or fail, do not wait until what they saw is committed."""
+    """Writes that fail or change nothing reply before the data that they read is committed."""
     if not spec.write or out.effects or type(out.reply) is Blocked:
         right(execution, session, spec, out)
         return
@@ -69,7 +69,7 @@ def no_ops_not_held(
 def deletions_not_tracked(
     right: Right, hit: Hit, execution: Execution, session: Connection | None, outcome: Outcome
 ) -> int:
-    """Reads that find a key deleted do not wait until that is committed."""
+    """A read reports a key as deleted before the deletion is committed."""
     position: int = right(execution, session, outcome)
     for key in outcome.writes:
         if key not in execution._engine.keys:
@@ -88,7 +88,7 @@ def exec_of_reads_not_held(
     outcome: Outcome,
     after: int = 0,
 ) -> None:
-    """Transactions that only read do not wait until the values that they show are committed."""
+    """Read-only transactions return values that are not yet committed."""
     if type(outcome) is not Outcome or outcome.effects:  # that of a transaction is no engine's own
         right(execution, session, reply, outcome, after)
         return
@@ -99,8 +99,7 @@ def exec_of_reads_not_held(
 
 @BUGS.replaces(Node, "demoted")
 def failed_commits_are_errors(right: Right, hit: Hit, node: Node) -> None:
-    """A demoted primary answers writes that were not committed by an error that says that nothing
-    was done."""
+    """A demoted primary reports in-flight writes as failed, although they may still commit."""
     node.recall()
     for session in node.sessions.values():
         waiting = session.parked

@@ -21,7 +21,7 @@ BUGS = Bugs()
 
 @BUGS.replaces(Shard, "serves")
 def lease_not_checked(right: Right, hit: Hit, shard: Shard) -> bool:
-    """A primary serves although its lease has ended."""
+    """A primary keeps serving clients after its lease has expired."""
     if shard.role == "primary" and not right(shard):
         hit()
     return shard.role == "primary"
@@ -29,7 +29,7 @@ def lease_not_checked(right: Right, hit: Hit, shard: Shard) -> bool:
 
 @BUGS.replaces(Election, "may_campaign")
 def short_backoff(right: Right, hit: Hit, election: Election) -> bool:
-    """A replica campaigns before the lease of the primary has ended."""
+    """A replica starts an election before the primary's lease has expired."""
     if right(election):
         return True
     waited = election._host.lease_ns() - election._observed
@@ -43,7 +43,7 @@ def short_backoff(right: Right, hit: Hit, election: Election) -> bool:
 async def campaigns_on_received(
     right: Right, hit: Hit, election: Election, first_slots: str | None
 ) -> Won | None:
-    """A replica campaigns when entries of the log are left that it has not applied."""
+    """A replica can be elected primary before it has applied all log entries."""
     progress = election._progress
     generation, applied = progress.generation, progress.id
     try:
@@ -64,7 +64,7 @@ async def campaigns_on_received(
 async def leadership_unconditional(
     right: Right, hit: Hit, election: Election, first_slots: str | None
 ) -> Won | None:
-    """A replica that lost an election becomes the primary all the same, after the winner."""
+    """A replica that lost an election still becomes primary, right after the winner."""
     progress = election._progress
     generation, observed = progress.generation, election._observed
     won: Won | None = await right(election, first_slots)
@@ -77,7 +77,7 @@ async def leadership_unconditional(
 
 @BUGS.replaces(PythonEngine, "clear")
 def memory_kept(right: Right, hit: Hit, engine: PythonEngine) -> None:
-    """A demoted primary keeps its data, and applies the log to them."""
+    """A demoted primary replays the log on top of its old data instead of discarding that data."""
     if len(engine.keys):
         hit()
 
@@ -89,7 +89,7 @@ def memory_kept(right: Right, hit: Hit, engine: PythonEngine) -> None:
 def transactions_split(
     right: Right, hit: Hit, appends: Appends, effects: Sequence[Command], keys: Iterable[bytes]
 ) -> int:
-    """The effects of a transaction are appended one by one."""
+    """A transaction's writes are appended to the log one by one instead of atomically."""
     changed, position = list(keys), 0
     for effect in effects:
         position = right(appends, [effect], changed)
@@ -103,7 +103,7 @@ def transactions_split(
 def relative_times_to_live(
     right: Right, hit: Hit, appends: Appends, effects: Sequence[Command], keys: Iterable[bytes]
 ) -> int:
-    """The log has times to live instead of the times at which keys expire."""
+    """The log stores relative TTLs instead of absolute expiry times."""
     now, written = appends._host.wall_ns() // MS, []
     for effect in effects:
         if effect[0] == b"SET" and effect[3:4] == (b"PXAT",):

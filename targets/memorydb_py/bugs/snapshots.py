@@ -18,8 +18,7 @@ BUGS = Bugs()
 async def serves_before_it_caught_up(
     right: Right, hit: Hit, follower: Follower, found: Snapshot | None
 ) -> bool:
-    """A restarted replica answers reads when it has restored a snapshot, before it has applied the
-    log."""
+    """A restarted replica serves reads from its snapshot before it has replayed the log."""
     begun: bool = await right(follower, found)
     if begun:
         hit()
@@ -29,7 +28,7 @@ async def serves_before_it_caught_up(
 
 @BUGS.replaces(Copy, "_apply")
 def snapshot_position_too_low(right: Right, hit: Hit, copy: Copy, batch: Batch) -> None:
-    """A snapshot says that it ends before the last entries that it contains."""
+    """A snapshot records too low a log position, so its last entries are applied twice."""
     before = copy.id, copy.checksum
     right(copy, batch)
     if copy._upto is not None and copy._done.is_set() and copy.wrong is None and before[0].n:
@@ -39,7 +38,8 @@ def snapshot_position_too_low(right: Right, hit: Hit, copy: Copy, batch: Batch) 
 
 @BUGS.replaces(Copy, "_apply")
 def snapshot_position_too_high(right: Right, hit: Hit, copy: Copy, batch: Batch) -> None:
-    """A snapshot lacks the last entries that it says to contain."""
+    """A snapshot records too high a log position, so it is missing entries that it should
+    contain."""
     if copy._upto is None or batch.last < copy._upto or copy._done.is_set():
         right(copy, batch)
         return
@@ -50,7 +50,7 @@ def snapshot_position_too_high(right: Right, hit: Hit, copy: Copy, batch: Batch)
 
 @BUGS.replaces(Shard, "_renew")
 async def snapshot_of_the_primary(right: Right, hit: Hit, shard: Shard, lease_ms: int) -> bool:
-    """A primary stores snapshots of its own data, also of what is not committed."""
+    """The primary takes snapshots of its own memory, including uncommitted writes."""
     follower, progress = shard.follower, shard.progress
     engine, objects = follower._engine, follower._objects
     if shard.tracker.waiting and objects is not None and isinstance(engine, PythonEngine):

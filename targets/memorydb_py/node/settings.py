@@ -20,37 +20,66 @@ MARGIN_MS = 20  # from the end of a lease to the first campaign of another node
 class Settings:
     """The options of a node; names on the command line have hyphens."""
 
-    lease_ms: int = option(600, "how long a primary serves after it asked for a renewal, in ms")
-    backoff_ms: int = option(
-        1000, "how long a replica waits after the last renewal before it campaigns, in ms"
+    lease_ms: int = option(
+        600,
+        "lease duration in ms: how long a primary may serve clients after requesting a lease "
+        "renewal",
     )
-    drift_percent: int = option(20, "by how much a clock may run too fast or too slow, in %")
+    backoff_ms: int = option(
+        1000,
+        "election timeout in ms: how long a replica waits after the primary's last lease renewal "
+        "before it starts an election",
+    )
+    drift_percent: int = option(20, "maximum clock drift that leases tolerate, in percent")
     max_waiting: int = option(
-        100_000, "number of waiting replies, or uncommitted entries, at which commands get TRYAGAIN"
+        100_000,
+        "reject commands with TRYAGAIN once this many replies or log entries are waiting for a "
+        "commit",
     )
     max_record_bytes: int = option(
-        32 << 20, "the largest entry of a command, script or transaction, in bytes"
+        32 << 20, "maximum size in bytes of the log entry for one command, script or transaction"
     )
-    requirepass: str = option("", "the password of clients")
+    requirepass: str = option("", "the password that clients must send")
     client_output_buffer_limit: str = option(
-        DEFAULT, "bytes of unread replies at which a client is disconnected, as in Redis"
+        DEFAULT, "output buffer sizes at which a client is disconnected, as in Redis"
     )
     engine_version: int = option(
-        ENGINE_VERSION, "the version of the entries that it appends, and the newest it applies"
+        ENGINE_VERSION,
+        "format version of the log entries that a node writes, and the newest version that it "
+        "can apply",
     )
-    answers_as: str = option("redis-7.0", f"whose replies it gives: {' or '.join(VERSIONS)}")
-    native_front: int = option(1, "0: a real process reads and answers its clients in Python alone")
-    restricted_commands: int = option(0, "1: refuse the commands that Amazon MemoryDB restricts")
-    maxmemory: int = option(0, "bytes of the process above which writes get OOM, 0: any number")
-    timeout: int = option(0, "seconds after which an idle client is disconnected, 0: never")
-    busy_reply_threshold: int = option(5000, "after how many ms of a script clients get BUSY")
-    script_limit_ms: int = option(60_000, "after how long a script is ended and undone, in ms")
-    notify_keyspace_events: str = option("", "which keyspace notifications it sends, as in Redis")
-    slowlog_log_slower_than: int = option(10_000, "microseconds of a command in SLOWLOG, -1: none")
-    slowlog_max_len: int = option(128, "how many commands SLOWLOG keeps")
-    latency_monitor_threshold: int = option(0, "ms of a command that LATENCY notes, 0: none")
+    answers_as: str = option(
+        "redis-7.0", f"the server version whose replies a node imitates: {' or '.join(VERSIONS)}"
+    )
+    native_front: int = option(
+        1, "1: use the native (C++) fast path for client I/O; 0: use only Python"
+    )
+    restricted_commands: int = option(0, "1: reject the commands that Amazon MemoryDB restricts")
+    maxmemory: int = option(
+        0, "process memory in bytes above which writes fail with OOM; 0 means no limit"
+    )
+    timeout: int = option(0, "seconds after which an idle client is disconnected; 0 means never")
+    busy_reply_threshold: int = option(
+        5000, "time in ms that a script may run before other clients receive BUSY errors"
+    )
+    script_limit_ms: int = option(
+        60_000, "time in ms after which a running script is aborted and rolled back"
+    )
+    notify_keyspace_events: str = option(
+        "", "classes of keyspace notifications to send, as in Redis"
+    )
+    slowlog_log_slower_than: int = option(
+        10_000,
+        "record commands slower than this many microseconds in SLOWLOG; -1 disables the slow log",
+    )
+    slowlog_max_len: int = option(128, "maximum number of SLOWLOG entries")
+    latency_monitor_threshold: int = option(
+        0,
+        "record commands that take at least this many ms in the LATENCY monitor; 0 disables the "
+        "monitor",
+    )
     tracking_table_max_keys: int = option(
-        1_000_000, "how many keys of clients' caches it tracks, 0: any number"
+        1_000_000, "maximum number of keys tracked for client-side caching; 0 means no limit"
     )
 
     @property

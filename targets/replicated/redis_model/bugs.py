@@ -17,7 +17,7 @@ LOST_ONE_IN = 50
 
 @BUGS.replaces(Primary, "reached")
 def wait_counts_what_was_sent(right: Right, hit: Hit, primary: Primary, offset: int) -> int:
-    """WAIT counts the replicas to which a write was sent, not those that have it."""
+    """WAIT counts the replicas that a write was sent to, not the replicas that acknowledged it."""
     if right(primary, offset) < len(primary.feeds):
         hit()
     return len(primary.feeds)
@@ -27,7 +27,7 @@ def wait_counts_what_was_sent(right: Right, hit: Hit, primary: Primary, offset: 
 def wrong_resynchronization(
     right: Right, hit: Hit, stream: Stream, stream_id: str, offset: int
 ) -> bytes | None:
-    """A partial resynchronization leaves out the first command that the replica lacks."""
+    """A partial resynchronization skips the first command that the replica is missing."""
     kept: bytes | None = right(stream, stream_id, offset)
     if not kept:
         return kept
@@ -37,7 +37,7 @@ def wrong_resynchronization(
 
 @BUGS.replaces(AppendOnlyFile, "open")
 async def transactions_in_halves(right: Right, hit: Hit, file: AppendOnlyFile) -> list[Command]:
-    """After a torn write, a node comes back with the first half of a transaction."""
+    """After a torn write to its append-only file, a node restarts with half of a transaction."""
     disk = file._host.disk
     data = disk.read(NAME) if NAME in disk.names() else b""
     whole: list[Command] = await right(file)
@@ -49,7 +49,8 @@ async def transactions_in_halves(right: Right, hit: Hit, file: AppendOnlyFile) -
 
 @BUGS.replaces(Node, "_apply")
 def expired_keys_come_back(right: Right, hit: Hit, node: Node, entry: Command) -> Any:
-    """A node that reads its file, or a primary's data, forgets times to live that have passed."""
+    """Expired keys return without a TTL when a node loads its append-only file or
+    resynchronizes."""
     if entry[0] == b"SET" and b"PXAT" in entry[3:4] and int(entry[4]) <= node.time_ms():
         hit()
         entry = entry[:3]
@@ -60,7 +61,7 @@ def expired_keys_come_back(right: Right, hit: Hit, node: Node, entry: Command) -
 def commands_lost_by_replicas(
     right: Right, hit: Hit, node: Node, entries: Sequence[Command]
 ) -> None:
-    """A replica leaves out some commands of its primary's stream."""
+    """A replica skips some commands in the replication stream."""
     lasting = entries[0][0] not in (b"PING", b"REPLCONF")
     if lasting and node.stream.offset % LOST_ONE_IN == 0:
         hit()
@@ -73,7 +74,7 @@ def commands_lost_by_replicas(
 def transactions_survive_demotion(
     right: Right, hit: Hit, node: Node, session: ReplicaSession
 ) -> None:
-    """EXEC writes on a node that has become a replica since MULTI."""
+    """EXEC executes writes on a node that was demoted to a replica after MULTI."""
     if node.link is not None and any(node._writes(c) for c in session.queued or ()):
         hit()
     denied, node.denied = node.denied, lambda: None  # type: ignore[method-assign]

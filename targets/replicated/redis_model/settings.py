@@ -15,13 +15,20 @@ from targets.servers.options import option
 class Settings:
     """Each option has the meaning that it has in Redis."""
 
-    appendonly: bool = option(False, "whether effects are appended to a file")
-    appendfsync: Policy = option("everysec", "when that file is synced: always, everysec or no")
-    min_replicas_to_write: int = option(0, "connected replicas below which writes get NOREPLICAS")
-    min_replicas_max_lag: float = option(
-        10.0, "seconds after which a silent replica is not counted"
+    appendonly: bool = option(False, "whether writes are saved to an append-only file")
+    appendfsync: Policy = option(
+        "everysec", "fsync policy of the append-only file: always, everysec or no"
     )
-    repl_ping_replica_period: float = option(1.0, "seconds between pings to replicas")
+    min_replicas_to_write: int = option(
+        0, "reject writes with NOREPLICAS if fewer replicas than this are connected"
+    )
+    min_replicas_max_lag: float = option(
+        10.0,
+        "seconds without an acknowledgement after which a replica no longer counts as connected",
+    )
+    repl_ping_replica_period: float = option(
+        1.0, "seconds between the primary's pings to its replicas"
+    )
 
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> Settings:

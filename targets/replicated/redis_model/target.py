@@ -35,7 +35,7 @@ ENDS = frozenset({"kill", "cut-and-kill", "pause-and-kill", "restart", "power", 
 
 
 class RedisModel(OperatorFailover):
-    """A model of vanilla Redis: asynchronous replication, an operator's failover."""
+    """A Python model of Redis that can be simulated: asynchronous replication, manual failover."""
 
     name = "redis-model"
     version = "model of Redis 7.0"
