@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import os
 import secrets
@@ -17,18 +18,17 @@ from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine, shown
-from harness.errors import Interrupted, UsageError
+from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.sentences import counted
 from harness.hunt.draws import NOWHERE, Draws
 from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers, workers
 from harness.hunt.groups import CRASHED, Group
 from harness.hunt.one import PASSWORD
+from harness.hunt.page import PAGE, write_page
 from harness.printing import Styled, echo
 from harness.registry import load
-from harness.report.overview import write_overview
 from harness.results import plan_run
-from harness.results.listing import entries
 from harness.running.assembly import assemble
 from harness.spec import Spec, parse_concurrency
 
@@ -113,10 +113,14 @@ def _hunt(found: Found, folder: Path, who: Workers) -> Found:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with LiveLine() as line:
-            return Hunt(found, folder, draws, _Told(line)).go(who)
+            found = Hunt(found, folder, draws, _Told(line)).go(who)
+        write_page(found, folder)
+        return found
     except OSError as e:
         raise UsageError(f"can't write to {folder}: {e.strerror}; give another --results") from e
     except KeyboardInterrupt as e:
+        with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
+            write_page(begun(folder), folder)
         again = f"harness hunt --resume {shlex.quote(shown(folder))}"
         raise Interrupted(f"interrupted; go on with: {again}") from e
 
@@ -226,11 +230,7 @@ def _print(found: Found, folder: Path) -> None:
         echo(f"crashed     a process ended by itself in {runs}: {shown(folder / CRASHED)}")
     if found.error:
         echo(f"last error  {found.error}")
-    page = folder
-    if found.groups:
-        page = folder / "index.html"
-        write_overview(page, entries(folder), title="What the hunt kept of each kind of failure")
-    echo(f"all of it   {shown(page)}")
+    echo(f"all of it   {shown(folder / PAGE)}")
 
 
 def _drawn_otherwise(option: click.Parameter) -> click.Parameter:

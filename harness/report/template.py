@@ -18,11 +18,12 @@ import msgspec
 from markupsafe import Markup
 
 from harness.printing import as_shown
+from harness.titles import title
 
 VIEWER: Final = Path(__file__).with_name("viewer")
 SCRIPTS: Final = (
     "page", "operations", "points", "words", "rows", "axis", "selection", "logs", "table",
-    "witness", "lists", "live",
+    "witness", "lists", "live", "copy",
 )  # fmt: skip
 
 
@@ -77,10 +78,12 @@ def _inert(json: bytes) -> Markup:
 @functools.cache
 def _templates(folder: Path) -> jinja2.Environment:
     """Return the templates of a folder, which are compiled once."""
-    return jinja2.Environment(
+    environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
         loader=jinja2.FileSystemLoader([folder, Path(__file__).parent]), finalize=_shown,
     )  # fmt: skip
+    environment.filters["check_title"] = title
+    return environment
 
 
 def _shown(value: Any) -> Any:

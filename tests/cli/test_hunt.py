@@ -50,7 +50,7 @@ def test_what_is_found_is_shrunk_and_gets_a_test_and_the_hunt_goes_on(
     assert f"found    {group['claim']}: {group['kind']}: " in told
     assert f"1  {group['claim']}: {group['kind']}  harness run --target memorydb" in told
     assert (group["times"], group["shrunk"]) == (1, True)
-    assert f'{group["folder"]}/shrunk/report.html" title=' in (hunt / "index.html").read_text()
+    assert f'{group["folder"]}/shrunk/report.html">minim' in (hunt / "index.html").read_text()
 
     first, small = (Run(hunt / group["folder"] / which) for which in ("found", "shrunk"))
     assert first.read_record().spec.bug == small.read_record().spec.bug == BUG

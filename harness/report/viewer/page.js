@@ -76,6 +76,7 @@ function scrollByKeyboard(within) {
 function enliven(within, shown) {
   for (const place of within.querySelectorAll("[data-view]"))
     if (place instanceof HTMLElement) views.get(place.dataset.view ?? "")?.(place, shown);
+  addCopyButtons(within);
   scrollByKeyboard(within);
 }
 

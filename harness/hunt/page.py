@@ -1,0 +1,136 @@
+"""The page of a hunt, `index.html`: the runs it made and the groups of failures it found."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from harness.history.sentences import counted
+from harness.hunt.engine import RUNS, Asked, Ended, Found
+from harness.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
+from harness.hunt.lines import recall
+from harness.printing import command_line
+from harness.report.template import rendered
+from harness.results import write_whole
+from harness.spec import FLAGS
+from harness.verdicts import FAILED, PASSED, WORDS
+
+PAGE: Final = "index.html"
+
+
+class RegressionTest(NamedTuple):
+    """The pytest file of a group.
+
+    Attributes:
+        links: The URL of the test, and of its fault plan if it has one, by file name.
+        command: The command that runs the test.
+        source: The content of the test file.
+    """
+
+    links: dict[str, str]
+    command: str
+    source: str
+
+
+class Failure(NamedTuple):
+    """A group of failures, with its files.
+
+    Attributes:
+        reports: The URL of each report that exists, by `FOUND` or `SHRUNK`.
+        commands: The URL of the file with the command of every run in the group.
+        test: None if the file was removed.
+    """
+
+    group: Group
+    reports: dict[str, str]
+    commands: str
+    test: RegressionTest | None
+
+
+def write_page(found: Found, folder: Path) -> None:
+    """Write the page into the folder of the hunt. Raises `HistoryError`."""
+    page = rendered(
+        Path(__file__).with_name("hunt.html.j2"),
+        found=found,
+        spec=found.asked.spec,
+        verdict={FAILED: "invalid", PASSED: "valid"}.get(found.exit_code, "unknown"),
+        command=command(found.asked),
+        resume=command_line(["harness", "hunt", "--resume", str(folder), "--for", _longer(found)]),
+        failures=[_failure(group, folder) for group in found.groups],
+        excused=found.verdicts["invalid"] - sum(group.times for group in found.groups),
+        workloads=_by_workload(recall(folder / RUNS, Ended)),
+        crashes={
+            report.parent.name: _url(report, folder)
+            for report in sorted(folder.glob(f"{CRASHED}/*/report.html"))
+        },
+        counted=counted,
+    )
+    write_whole(folder / PAGE, page)
+
+
+def command(asked: Asked) -> str:
+    """Return the command that repeats a hunt.
+
+    It is derived from `hunt.json` and not taken from the command line, so it includes a seed that
+    was chosen at random, has no password, and is the same after `--resume`.
+    """
+    spec = asked.spec
+    words = ["harness", "hunt", *shlex.split(spec.command())[2:]]
+    for name, flag in {"workload": "workload", "nemesis": "nemesis", **FLAGS}.items():
+        value, option = getattr(spec, name), f"--{flag}"
+        if name not in asked.fixed and option in words:
+            at = words.index(option)
+            del words[at : at + 2]
+        elif name in asked.fixed and option not in words and value is not None:
+            # A run omits default values, but a hunt randomizes every option that is omitted.
+            words += [option, str(value).removesuffix(".0")]
+    if asked.runs is not None:
+        words += ["--runs", str(asked.runs)]
+    if asked.for_s is not None:
+        words += ["--for", f"{asked.for_s:g}s"]
+    if asked.until_invalid:
+        words.append("--until-invalid")
+    if not asked.shrinks:
+        words.append("--no-shrink")
+    return command_line(words)
+
+
+def _longer(found: Found) -> str:
+    """Return a budget for `--resume`, which includes the time that was already spent."""
+    return f"{round(found.spent_s / 60) + 10}min"
+
+
+def _failure(group: Group, folder: Path) -> Failure:
+    inside = folder / group.folder
+    reports = {which: inside / which / "report.html" for which in (SHRUNK, FOUND)}
+    return Failure(
+        group=group,
+        reports={which: _url(path, folder) for which, path in reports.items() if path.exists()},
+        commands=_url(inside / COMMANDS, folder),
+        test=next((_test(path, folder) for path in sorted(inside.glob("test_*.py"))), None),
+    )
+
+
+def _test(path: Path, folder: Path) -> RegressionTest:
+    files = [path, path.with_suffix(".json")]
+    return RegressionTest(
+        links={file.name: _url(file, folder) for file in files if file.exists()},
+        command=command_line(["pytest", str(path)]),
+        source=path.read_text(encoding="utf-8", errors="replace"),
+    )
+
+
+def _url(path: Path, folder: Path) -> str:
+    return quote(path.relative_to(folder).as_posix())
+
+
+def _by_workload(runs: Iterable[Ended]) -> dict[str, Counter[str]]:
+    """Count the verdicts of each workload. Minimized copies are not in `runs.jsonl`."""
+    counts: dict[str, Counter[str]] = {}
+    for run in runs:
+        counts.setdefault(run.outcome.spec.workload, Counter())[WORDS[run.outcome.verdict]] += 1
+    return dict(sorted(counts.items()))

@@ -1,0 +1,101 @@
+"""The page of a hunt: its counts, its links and its commands."""
+
+from __future__ import annotations
+
+import html
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+from harness.cli import hunt, run_command
+from harness.hunt import page
+from harness.hunt.engine import RUNS, Asked, Ended, Found, Hunt
+from harness.hunt.groups import Group
+from harness.hunt.lines import append
+from harness.hunt.one import Outcome
+from harness.spec import Spec
+
+
+def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
+    """Write a hunt of four runs, and return its page. Two of the three invalid runs form a group
+    that was minimized; the target does not guarantee what the third violated."""
+    group = Group(claim="copies", kind="differ", folder="copies-differ", headline=headline,
+                  command="harness run --seed 7", number=1, spent_s=1.5, times=2,
+                  shrunk=True)  # fmt: skip
+    for name in ("found/report.html", "shrunk/report.html", "again.txt", "test_it.json"):
+        (folder / group.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / group.folder / name).touch()
+    (folder / group.folder / "test_it.py").write_text("def test_it():\n    pass\n")
+    runs = [("set", True), ("set", False), ("bank", False), ("bank", False)]
+    for number, (workload, valid) in enumerate(runs):
+        append(
+            folder / RUNS, Ended(number, 1, Outcome(spec=Spec(workload=workload), verdict=valid))
+        )
+    asked = Asked(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
+    verdicts = {"valid": 1, "invalid": 3, "unknown": 0}
+    page.write_page(Found(asked=asked, verdicts=verdicts, spent_s=4, groups=[group]), folder)
+    return folder / page.PAGE
+
+
+def text_of(path: Path) -> str:
+    main = path.read_text().partition("<main>")[2].partition("</main>")[0]
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", "", re.sub("</(td|dt)>", " ", main))).split())
+
+
+def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
+    path = write_hunt(tmp_path, headline="A lost write on key <b>")
+    text = text_of(path)
+    for part in (
+        "1 group of failures in 4 runs",
+        "4 runs in 4 s of CPU time: 1 valid, 3 invalid. In 1 invalid run, only checks failed",
+        "harness hunt --target memorydb --seed 5 --runs 4",
+        "copies: differ 2 runs A lost write on key <b> Failed check Replicas converge copies",
+        "harness run --seed 7",
+        f"pytest {tmp_path}/copies-differ/test_it.py",
+        "def test_it():",
+        "bank 2 0 2 0 set 2 1 1 0",
+    ):
+        assert part in text
+    links = re.findall(r'<a href="([^"]*)"', path.read_text())
+    assert len(links) == 6
+    assert all((tmp_path / link).is_file() for link in links)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--target memorydb",
+        "--target memorydb --workload register --nemesis none --time-limit 30 --runs 3",
+        "--target redis-model --nodes 3 --concurrency 2n --storm --for 90s --until-invalid",
+        "--target memorydb --option lease-ms=300 --bug short-backoff --rate 50 --no-shrink",
+        "--target memorydb --application 'sleep 1'",
+    ],
+)
+def test_the_command_on_the_page_repeats_the_hunt(
+    options: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Options that were set to their defaults stay fixed, and omitted ones stay random."""
+    asked: list[Asked] = []
+
+    def plan_only(found: Found, *_: object) -> Found:
+        asked.append(found.asked)
+        return found
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(hunt, "_hunt", plan_only)
+    run_command(["hunt", *shlex.split(options), "--at-once", "1"])
+    run_command([*shlex.split(page.command(asked[0]))[1:], "--at-once", "1"])
+    assert asked[1] == asked[0]
+
+
+def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    def interrupt(*_: object) -> bool:
+        raise KeyboardInterrupt
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Hunt, "_begin", interrupt)
+    run_command(["hunt", "--target", "memorydb", "--at-once", "1"])
+    (path,) = tmp_path.glob(f"results/hunt/2*/{page.PAGE}")
+    assert "No run was conclusive" in text_of(path)
