@@ -59,9 +59,10 @@ def listed(names: Sequence[str], most: int | None = None) -> str:
     return " and ".join([", ".join(names[:-1]), names[-1]] if names[1:] else names)
 
 
-def counted(count: int, noun: str) -> str:
-    """Return `1 key`, `2 keys`."""
-    return f"{count} {noun}{'' if count == 1 else 's'}"
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """Return `1 key`, `2,500 keys`. `plural`: the words for other counts than 1, if they are not
+    the noun with an s."""
+    return f"{count:,} {noun if count == 1 else plural or f'{noun}s'}"
 
 
 def size(count: float) -> str:

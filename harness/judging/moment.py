@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
@@ -105,4 +106,7 @@ def _reply(pair: Pair, did: Mapping[int, str]) -> tuple[int, str]:
     """Return when an operation was answered, or else invoked, and what it did."""
     end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
     node = brief(node_of(pair) or "the database")
-    return end.time, f"{node} to process {pair.invoke.process}: {did.get(pair.invoke.index, '')}"
+    return (
+        end.time,
+        f"{node} to {client_name(pair.invoke.process)}: {did.get(pair.invoke.index, '')}",
+    )

@@ -17,6 +17,7 @@ from harness.checkers.linearizability.actions import (
 )
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, freeze
+from harness.history.names import client_name
 from harness.history.operations import Pair
 
 STEPS_MAX: Final = 4  # of a transaction that are told
@@ -57,7 +58,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def who(self) -> str:
-        return f"process {self.process} {self.at}".rstrip()
+        return f"{client_name(self.process)} {self.at}".rstrip()
 
     @property
     def notes(self) -> list[str]:
@@ -93,7 +94,7 @@ def operation(
     error = "" if done is None or done.error is None else f": {done.error}"
     lines = [did or _result(its, invoke.index)] if did or _has_result(its) else lines_of(its, keys)
     kind = "stuck" if stuck else "open" if not over else "read" if reads(its) else "write"
-    told = f"process {invoke.process} {at}: {', '.join([*lines, ending])}{error}"
+    told = f"{client_name(invoke.process)} {at}: {', '.join([*lines, ending])}{error}"
     return Operation(
         index=invoke.index,
         end=done.index if over and done is not None else None,

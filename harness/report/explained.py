@@ -15,6 +15,7 @@ from harness.checkers.accesses import is_transaction
 from harness.checkers.claims.findings import OUTCOMES, Row
 from harness.checkers.witness import Edge, Order, Witness, witnesses
 from harness.history.moments import are_real
+from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
@@ -272,7 +273,7 @@ def _of_edges(
 def _named(o: Operation, others: Mapping[int, Operation], look: picture.Look) -> str:
     """Return the client of a transaction, and when it began where that client has several."""
     alone = sum(each.process == o.process for each in others.values()) == 1
-    return f"process {o.process}" + ("" if alone else f" at {look.moment(o.call, o.index)}")
+    return client_name(o.process) + ("" if alone else f" at {look.moment(o.call, o.index)}")
 
 
 def _of_rows(

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 import msgspec
 from markupsafe import Markup
 
+from harness.history.names import client_name
 from harness.history.wording import decimals
 from harness.printing import as_shown
 from harness.report.bars import Operation
@@ -259,7 +260,7 @@ class _Across:
 
 
 def _client(process: str) -> str:
-    return shortened(f"process {as_shown(process)}", 110)
+    return shortened(client_name(as_shown(process)), 110)
 
 
 def _told(o: Operation) -> list[tuple[str, str]]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.sentences import counted, lasting, listed
 
@@ -28,7 +29,7 @@ def seconds(nanos: int) -> str:
 
 
 def process_of(pair: Pair) -> str:
-    return f"process {pair.invoke.process}"
+    return client_name(pair.invoke.process)
 
 
 def ended(pair: Pair) -> str:

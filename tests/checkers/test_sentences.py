@@ -46,32 +46,33 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
     [
         # Who read 3 saw the effect of both swaps.
         ("monotonic-reads", [(2, "write", 1), *SWAPS, (3, "read", 3), (3, "read", 1)],
-         "process 3 read 1 from the object after it had read 3"),
+         "client 3 read 1 from the object after it had read 3"),
         ("causal", [*SWAPS, (2, "read", 3)], "read 1 from the object, which was never written"),
         ("set", [(0, "add", 1), (1, "read", [1, 1]), (1, "size", 1)],
-         r"process 1 read \[1, 1\] at event 2, which has 1 twice"),
+         r"client 1 read \[1, 1\] at event 2, which has 1 twice"),
         ("serializable", [*SKEWED, txn(2, ["r", "x", 2], ["r", "y", None])],
-         "event 4 read nothing from y, which event 0 set to 1"),
+         r"client 2 \(event 4\) read nothing from y, which client 0 \(event 0\) set to 1"),
         ("causal", [*SKEWED, txn(0, ["r", "x", 2], ["r", "y", None])],
-         "read nothing from y, which its own process had set to 1 before, at event 0"),
+         "read nothing from y, which the same client had set to 1 before, at event 0"),
         ("read-uncommitted",
          [txn(0, ["append", "x", 1], ["append", "y", 1]),
           txn(1, ["append", "x", 2], ["append", "y", 2]),
           txn(2, ["r", "x", [1, 2]], ["r", "y", [2, 1]])],
-         r"1 to x before .* appended 2; event 2 appended 2 to y before event 0 appended 1;"),
+         r"1 to x before .* appended 2; client 1 \(event 2\) appended 2 to y before "
+         r"client 0 \(event 0\) appended 1;"),
         ("read-atomic",
          [txn(0, ["w", "x", 1], ["w", "y", 1]), txn(1, ["w", "x", 2], ["w", "y", 2]),
           txn(2, ["r", "x", 1], ["r", "y", 2])],
-         r"\(event 4\) read 1 from x and 2 from y, but process 0 \(event 0\) set them to 1 and 1, "
-         r"and process 1 \(event 2\) to 2 and 2;"),
+         r"\(event 4\) read 1 from x and 2 from y, but client 0 \(event 0\) set them to 1 and 1, "
+         r"and client 1 \(event 2\) to 2 and 2;"),
         ("register", [(0, "read", 1), (1, "write", 1)],
-         "process 0 read 1 at event 0, before anybody wrote it: process 1 at event 2"),
+         "client 0 read 1 at event 0, before anybody wrote it: client 1 at event 2"),
         ("cas-register", [(0, "read", 7), (1, "cas", [7, 8], "info")],
-         "process 0 read 7 at event 0, a value that was never written"),
+         "client 0 read 7 at event 0, a value that was never written"),
         ("writes-follow-reads",
          [(0, "append", 1), (1, "read", [1]), (1, "append", 2), (2, "read", [1, 2]),
           (2, "append", 3), (3, "read", [2, 3])],
-         "without 1, which process 1 had seen before it appended 2"),
+         "without 1, which client 1 had seen before it appended 2"),
         # Whose transactions are in the order of a process, is said once.
         ("strong-session-serializable",
          [txn(1, ["append", "x", 1]), txn(1, ["append", "x", 2]), txn(0, ["r", "x", [1, 2]]),
@@ -99,14 +100,14 @@ def test_polls_of_an_empty_queue_are_no_part_of_a_witness() -> None:
     pushes = [(1, "push", 1), (2, "pop", None, "info"), (1, "push", 2)]
     (witness,) = judged("list-queue", *polls, *pushes, (3, "pop", None)).evidence["witnesses"]
     assert witness["words"] == [
-        "event 400 to event 401: process 1 pushed 1",
-        "from event 402: process 2 popped something, any time later or never",
-        "event 404 to event 405: process 1 pushed 2",
-        "event 406 to event 407: process 3 popped nothing",
+        "event 400 to event 401: client 1 pushed 1",
+        "from event 402: client 2 popped something, any time later or never",
+        "event 404 to event 405: client 1 pushed 2",
+        "event 406 to event 407: client 3 popped nothing",
     ]
 
 
 def test_a_prefix_keeps_the_order_in_which_operations_returned() -> None:
     verdict = judged("text", (0, "append", "b"), (0, "append", "c"), (0, "get", "b"))
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
-    assert prefix["words"].startswith("process 0 appended b, process 0 appended c; cannot be")
+    assert prefix["words"].startswith("client 0 appended b, client 0 appended c; cannot be")

@@ -40,7 +40,7 @@ CASES = {
     "bank-accounts": ("bank", [(0, "ok", "read", None, {"0": 10, "1": 0}), TRANSFER,
                                (0, "ok", "read", None, {"0": 7, "1": 3})], 0, ""),
     "bank-lost-before-a-read": ("bank", [TRANSFER, (0, "ok", "read", None, {"0": 3, "1": 0})], 1,
-                                "process 0 read 0: 3, 1: 0"),
+                                "client 0 read 0: 3, 1: 0"),
     # An unknown operation constrains nothing only if its model says that it reads.
     "unknown-read-that-writes": ("transactions", [(0, "info", "read", [["w", "x", 0]]),
                                                   txn(1, ["r", "x", 0])], 0, ""),
@@ -48,11 +48,11 @@ CASES = {
                                                  (2, "ok", "read", None)], 0, ""),
     # What was returned is told as it was recorded.
     "set": ("set", [(0, "ok", "add", 1), (0, "ok", "add", 2), (1, "ok", "read", None, [1])], 1,
-            "process 1 read [1] at event 4, without 2, although process 0 added 2"),
+            "client 1 read [1] at event 4, without 2, although client 0 added 2"),
     "set-twice": ("set", [(0, "ok", "add", 1), (1, "ok", "read", None, [1, 1])], 1,
                   "read [1, 1] at event 2, which has 1 twice"),
     "failed": ("register", [(1, "fail", "write", 638), (2, "ok", "read", None, 638)], 1,
-               "although the write of 638, by process 1 at event 0, had failed"),
+               "although the write of 638, by client 1 at event 0, had failed"),
     # As Knossos names them.
     "multi-register": ("multi-register", [txn(0, ["write", "x", 1]),
                                           txn(1, ["read", "x", 1], ["read", "y", None])], 0, ""),
@@ -70,7 +70,7 @@ CASES = {
     "wrong-step": ("transactions", [txn(0, ["inc", "x", 1])], 254, "'inc' is not one of append"),
     "sessions": ("monotonic-reads", [(0, "ok", "append", 1), (0, "ok", "append", 2),
                                      (1, "ok", "read", None, [1, 2]), (1, "ok", "read", None, [1])],
-                 1, "process 1 read [1] from the object, without 2, after it had read [1 2]"),
+                 1, "client 1 read [1] from the object, without 2, after it had read [1 2]"),
 }  # fmt: skip
 
 
@@ -245,7 +245,7 @@ def test_a_page_and_junit_are_written(tmp_path: Path, capsys: pytest.CaptureFixt
     assert code == 1
     assert "<failure message=" in junit.read_text()
     text = page.read_text()
-    assert "read x without 1, which process 0 (event 0) had appended" in text
+    assert "read x without 1, which client 0 (event 0) had appended" in text
     assert set(re.findall(r'class="op[^>]* data-op="(\d+)"', text)) == {"0", "2"}
     path.write_text(jsonl(("<img>", "ok", "append", 1), (1, "ok", "read", None, [])))
     checked(path, capsys, "--model", "list", "--report", str(page))

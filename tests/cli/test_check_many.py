@@ -73,7 +73,7 @@ def test_json_and_csv_have_a_line_for_each_file(
     assert rows[1]["claims"]["register"] == {"verdict": "invalid", "why": rows[1]["why"]}
     (witness,) = rows[1]["witnesses"]
     assert (witness["claim"], witness["operations"]) == ("register", [0, 2, 4])
-    assert "process 1 read 1" in witness["sentence"]
+    assert "client 1 read 1" in witness["sentence"]
     code, text = said(capsys, *words, "--csv")
     head, *lines = csv.reader(text.splitlines())
     assert head == ["file", "verdict", "operations", "holds", "witness", "why"]
@@ -181,7 +181,7 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
     _, text = said(capsys, "stale.jsonl", "--model", "all", "--seconds", "300")
     first, *lines = text.splitlines()
     assert first == "invalid  stale.jsonl  9 models fit; the strongest that hold: sequential"
-    assert lines[0].startswith("    invalid  register: process 1 read 1 at event 4, after ")
+    assert lines[0].startswith("    invalid  register: client 1 read 1 at event 4, after ")
     weaker = "sequential", "causal-convergence", "causal-memory", "causal"
     assert lines[1:5] == [f"    valid    {name}" for name in weaker]
 
@@ -190,7 +190,8 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
     ("model", "operations", "code", "why"),
     [
         ("serializable", STALE, 0, "each operation was taken as a transaction"),
-        ("strict-serializable", STALE, 1, "which process 0 (event 2) had set to 2 before event 4"),
+        ("strict-serializable", STALE, 1, "which client 0 (event 2) had set to 2 before "
+         "client 1 (event 4)"),
         ("serializable", jsonl((0, "ok", "enqueue", 1)), 254, "1 is not a list of steps"),
         ("causal", STALE, 0, "3 operations satisfy causal consistency"),
         ("causal-memory", STALE, 0, "3 operations satisfy causal memory"),
@@ -228,5 +229,5 @@ def test_the_page_begins_with_a_table_and_fits_a_phone(folder: Path, browser: Ch
     cells = [each.find_element("css selector", "td[data-text]") for each in shown]
     names = [cell.get_dom_attribute("data-text") for cell in cells]
     assert names == ["bad.jsonl", name, "good.jsonl"], "the worst first"
-    assert "process 1 read 1 at event 4" in shown[1].text
+    assert "client 1 read 1 at event 4" in shown[1].text
     browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})

@@ -184,14 +184,14 @@ def test_a_text_of_keys_and_values(tmp_path: Path, capsys: pytest.CaptureFixture
     assert capsys.readouterr().out.startswith("valid ")
     path.write_text(text[: text.rindex('"x"')] + '"z"}\n')
     assert run_command(["check", "--model", "text", str(path)]) == 1
-    assert "key k: process 0 got z" in capsys.readouterr().out
+    assert "key k: client 0 got z" in capsys.readouterr().out
     assert run_command(["check", "--model", "text", "--explain", "--seconds", "5", "--memory", "64",
                         str(path)]) == 1  # fmt: skip
     line, *explanation = capsys.readouterr().out.splitlines()
     assert line.startswith("invalid ")
-    assert explanation[0] == "    event 2 to event 3: process 0 got z"
+    assert explanation[0] == "    event 2 to event 3: client 0 got z"
     assert explanation[-1].startswith(
-        "    longest linearizable prefix: empty; cannot be extended by process 0 got"
+        "    longest linearizable prefix: empty; cannot be extended by client 0 got"
     )
 
 

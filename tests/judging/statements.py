@@ -286,7 +286,7 @@ def _mentions_hold(h, lost, sentence):
     """Check that the processes, nodes and times of a sentence are those of the counterexample."""
     ops = [op for p in h.shown for op in (p.invoke, p.done) if op is not None]
     return (
-        set(re.findall(r"process (\d+)", sentence)) <= {str(op.process) for op in ops}
+        set(re.findall(r"client (\d+)", sentence)) <= {str(op.process) for op in ops}
         and set(re.findall(r"\bn\d\b", sentence)) <= {op.node for op in ops}
         and set(re.findall(r"(?<!deadline )at (\d+\.\d{3}) s", sentence))
         <= {f"{op.time / 1e9:.3f}" for op in ops}
@@ -339,7 +339,7 @@ RULES = [
     ("", r"(?:a client|clients|a transaction|two transactions|no order explains what|each of) .+",
      _anomaly),
     (r"[Oo]n (key|lock) |[Kk]ey |[Ll]ock |[Aa]n? ",
-     r"(?P<sentence>.*(?:process \d|\d\.\d{3} s).*|)",
+     r"(?P<sentence>.*(?:client \d|\d\.\d{3} s).*|)",
      _mentions_hold),
     (r"[Oo]n (key|lock) ", r"(?P<sentence>.+)", _mentions_hold),
 ]  # fmt: skip

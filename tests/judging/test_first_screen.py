@@ -72,7 +72,7 @@ LISTENS, PUBLISHES = row("listen", {}, 1, 12), row("publish", 7, 5, 6)
 PUSHES = row("push", 1, 5, 6), row("push", 2, 7, 8)
 
 
-HEARD = {"first": 1, "wrong": 0, "value": 7, "subscriber": "process 0"}
+HEARD = {"first": 1, "wrong": 0, "value": 7, "subscriber": "client 0"}
 ALONE = {"wrong": 0, "did": "wrote 1"}
 
 

@@ -93,4 +93,4 @@ def test_a_value_of_a_megabyte_and_ten_thousand_clients(
     assert run_command(["report", str(tmp_path / "run")]) == 0
     report = tmp_path / "run" / "report.html"
     print(report.stat().st_size)
-    look(page, report, "process 9999")
+    look(page, report, "client 9999")

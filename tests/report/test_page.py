@@ -132,7 +132,7 @@ def test_what_an_application_has_lost_comes_first() -> None:
 
 
 def test_violations_are_told_by_kind() -> None:
-    row = {"begin_s": 1.5, "end_s": None, "who": "process 3 at n1 (primary)", "what": "add <7>",
+    row = {"begin_s": 1.5, "end_s": None, "who": "client 3 at n1 (primary)", "what": "add <7>",
            "outcome": "outcome unknown"}  # fmt: skip
     findings = [{"kind": kind, "sentence": f"7 is {kind}", "rows": [row]}
                 for kind in ("lost", "lost", "read twice")]  # fmt: skip
@@ -145,14 +145,14 @@ def test_violations_are_told_by_kind() -> None:
     text = text[text.index("Violations 7 is") :]
     assert re.findall("7 is lost|4 more of this kind|7 is read twice", text) == [
         "7 is lost", "4 more of this kind", "7 is lost", "7 is read twice"]  # fmt: skip
-    assert "1.500 s process 3 at n1 (primary): add &lt;7&gt;; outcome unknown" in text
+    assert "1.500 s client 3 at n1 (primary): add &lt;7&gt;; outcome unknown" in text
     assert "3 more were counted, and not kept." in text
     assert "findings" not in text
 
 
 def test_programs_of_earlier_releases_find_what_they_read() -> None:
     made = history(2)
-    row = {"begin_s": 0, "end_s": 1, "who": "process 0", "what": "wrote 1", "index": 0}
+    row = {"begin_s": 0, "end_s": 1, "who": "client 0", "what": "wrote 1", "index": 0}
     finding = {"kind": "lost", "sentence": "1 is lost", "rows": [row]}
     claims = {
         "linearizable": check(made, Register(), independent=True),
@@ -166,7 +166,7 @@ def test_programs_of_earlier_releases_find_what_they_read() -> None:
     (violation,), (witness,) = shown.violations, shown.witnesses
     assert (violation.claim, violation.finding.sentence) == ("set", "1 is lost")
     assert violation.operations[0]["value"] == ["k", 1]
-    assert {"partition", "process 2 at n1"} <= {row.who for row in witness["rows"]}
+    assert {"partition", "client 2 at n1"} <= {row.who for row in witness["rows"]}
     told = ["partition begins", "n2 promoted", "partition ends"]
     assert [mark.label for mark in shown.marks] == told
     assert [(span.node, span.role) for span in shown.roles] == [("n2", "failover")]

@@ -48,7 +48,7 @@ def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:
     drawings = re.findall(r'<svg class="(\w+) cycle".*?</svg>', text)
     assert drawings == ["across", "down"]
     assert text.count(">rw x</text>") == text.count(">rw y</text>") == 2
-    assert "process 0 precedes process 1: it read nothing from x" in re.sub("<[^>]*>", "", text)
+    assert "client 0 precedes client 1: it read nothing from x" in re.sub("<[^>]*>", "", text)
 
 
 def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:

@@ -69,16 +69,16 @@ def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
     browser = page("register")
     status = browser.find_element(By.CSS_SELECTOR, ".walk [role=status]")
     browser.find_element(By.CSS_SELECTOR, "[aria-label='next step']").send_keys(Keys.ENTER)
-    assert status.text == "1 of 3: event 0 process 0: write 1; the state is 1"
+    assert status.text == "1 of 3: event 0 client 0: write 1; the state is 1"
     assert (classes(browser, "now"), classes(browser, "later")) == (["0"], ["2", "4"])
     ActionChains(browser).send_keys(Keys.ARROW_RIGHT * 3).perform()
     assert status.text == (
-        "3 of 3: event 4 process 1: read 1; "
+        "3 of 3: event 4 client 1: read 1; "
         "it can't come next: the state would have to be 1, but is 2"
     )
     assert (classes(browser, "now"), classes(browser, "later")) == (["4"], [])
     current = browser.find_elements(By.CSS_SELECTOR, "[aria-current=step]")
-    assert [each.text.partition(";")[0] for each in current] == ["event 4 process 1: read 1"]
+    assert [each.text.partition(";")[0] for each in current] == ["event 4 client 1: read 1"]
     ActionChains(browser).send_keys(Keys.ARROW_LEFT).perform()
     assert status.text.startswith("2 of 3")
     ActionChains(browser).send_keys(Keys.ESCAPE).perform()
@@ -97,9 +97,9 @@ def test_a_value_lights_up_who_wrote_and_read_it(page: Any) -> None:
 def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
     browser = page("sequential")
     steps = [each.text for each in browser.find_elements(By.CSS_SELECTOR, ".walked > li")]
-    assert steps == ["event 0 process 0: write 1; the state is 1",
-                     "event 4 process 1: read 1; the state is 1",
-                     "event 2 process 0: write 2; the state is 2"]  # fmt: skip
+    assert steps == ["event 0 client 0: write 1; the state is 1",
+                     "event 4 client 1: read 1; the state is 1",
+                     "event 2 client 0: write 2; the state is 2"]  # fmt: skip
 
 
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
@@ -121,7 +121,7 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
     browser.find_element(By.CSS_SELECTOR, ".alike > summary").click()
     WebDriverWait(browser, 10).until(lambda _: browser.find_elements(By.CSS_SELECTOR, ".others li"))
     listed = browser.find_elements(By.CSS_SELECTOR, ".others li")
-    told = [f"{i / 500:.3f} s process 0 at n1: add {i}" for i in range(TOLD_MAX, count)]
+    told = [f"{i / 500:.3f} s client 0 at n1: add {i}" for i in range(TOLD_MAX, count)]
     assert [each.text for each in listed] == told
     browser.execute_script(
         "window.jumps = []; window.addEventListener('jump', (e) => jumps.push(e.detail.index))"

@@ -30,6 +30,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.isolation.graph import IMPLIED, WW, Edge, Graph
 from harness.checkers.isolation.observed import INITIAL, Observed, Read, in_words
+from harness.history.names import client_name
 
 APPENDS_MAX: Final = 30_000  # for writes-follow-reads: each needs a bit for each
 
@@ -142,8 +143,8 @@ class Operations:
         return f"read {in_words(self.returned(read))} from {read.key}"
 
     def who(self, operation: int) -> str:
-        """Return `process 3`."""
-        return f"process {self.all[operation].process}"
+        """Return `client 3`."""
+        return client_name(self.all[operation].process)
 
     def lacks(self, seen: Seen, append: int, although: str, *others: int) -> Broken:
         """Return that a read of a list lacks an append that it must show."""

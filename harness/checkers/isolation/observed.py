@@ -25,6 +25,7 @@ from harness.checkers.isolation.selects import in_group, selected, spelled
 from harness.history import Op, Pair
 from harness.history.columns import Marker, freeze, split
 from harness.history.moments import are_real
+from harness.history.names import client_name
 from harness.models.initial import PerKey, initial_of, key_name
 
 INITIAL: Final = 0  # the transaction that wrote the initial state
@@ -68,12 +69,12 @@ class Transaction:
         if self.began < 0:
             return "the initial state"
         at = f"event {self.began}{self.when}"
-        return f"process {self.process}'s {_brief(self.recorded or self.steps)} ({at})"
+        return f"{client_name(self.process)}'s {_brief(self.recorded or self.steps)} ({at})"
 
     @property
     def who(self) -> str:
         """Who did it, and when."""
-        return f"process {self.process} (event {self.began}{self.when})"
+        return f"{client_name(self.process)} (event {self.began}{self.when})"
 
 
 class Read(NamedTuple):

@@ -22,8 +22,9 @@ from harness.checkers.isolation.observed import (
     told,
     told_key,
 )
+from harness.history.names import client_name
 
-SENTENCE_MAX: Final = 228  # characters, if the values are short
+SENTENCE_MAX: Final = 268  # characters, if the values are short
 
 # What cycles of two transactions are called beside their names.
 COMMON: Final[Mapping[str, str]] = {
@@ -40,14 +41,14 @@ Naming = Callable[[Transaction], str]
 
 
 def naming(*, timed: bool = True) -> Naming:
-    """Return what names transactions: in full once, later by their event. `timed`: with times."""
+    """Return what names transactions: by client and event. `timed`: the first mention of each
+    has its time, too."""
     known: set[int] = set()
 
     def name(its: Transaction) -> str:
-        if its.began in known:
-            return f"event {its.began}"
+        is_new = its.began not in known
         known.add(its.began)
-        return its.who if timed else f"process {its.process} (event {its.began})"
+        return its.who if timed and is_new else f"{client_name(its.process)} (event {its.began})"
 
     return name
 
@@ -108,7 +109,7 @@ def _clause(observed: Observed, fact: Fact, name: Naming) -> str:
         both = f"both used {told_key(fact.key)}"
         return f"{name(one)} had ended before {name(other)} began, and {both}"
     if fact.kind == PROCESS:
-        return f"{name(one)} came before {name(other)} in its process"
+        return f"{name(one)} came before {name(other)} in the same session"
     if fact.kind == RW:
         return f"{_missed(observed, fact, name)}, which {name(other)} {_changed(observed, fact)}"
     key, value = told_key(fact.key), in_words(fact.value)
@@ -130,8 +131,7 @@ def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
     reader, writer = observed.transactions[stale.before], observed.transactions[stale.after]
     missed, changed = _missed(observed, stale, name), _changed(observed, stale)
     if back.kind == PROCESS:
-        name(writer)  # now it is known by its event
-        return f"{missed}, which its own process had {changed} before, at {name(writer)}"
+        return f"{missed}, which the same client had {changed} before, at event {writer.began}"
     if back.kind in (REALTIME, KEYTIME):
         return f"{missed}, which {name(writer)} had {changed} before {name(reader)} began"
     value, key = in_words(back.value), told_key(back.key)

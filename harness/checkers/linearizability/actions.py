@@ -1,4 +1,4 @@
-"""What one operation did, in words: `process 1 wrote 3 at n1`.
+"""What one operation did, in words: `client 1 wrote 3 at n1`.
 
 A witness has less than what was recorded: values that do not matter are removed. What was returned
 is told as it was recorded.
@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
+from harness.history.names import client_name
 from harness.models.bank import TRANSFERS, Bank
 from harness.models.base import Model
 from harness.models.lease import Lease
@@ -35,12 +36,12 @@ def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
 
 
 def clause(e: Entry) -> str:
-    """Return what an operation did, with its process and node: `process 1 wrote 3 at n1`."""
+    """Return what an operation did, with its process and node: `client 1 wrote 3 at n1`."""
     return f"{process_text(e)} {action_text(e)}{node_suffix(e)}"
 
 
 def process_text(e: Entry) -> str:
-    return f"process {e.pair.invoke.process}" if e.pair is not None else "a process"
+    return client_name(e.pair.invoke.process) if e.pair is not None else "a client"
 
 
 def node_suffix(e: Entry) -> str:

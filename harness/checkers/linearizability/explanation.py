@@ -69,7 +69,7 @@ class Explanation:
 
 
 def prefix_words(prefix: Prefix) -> str:
-    """Return `process 1 wrote 3; cannot be extended by process 2 read 2, because …`."""
+    """Return `client 1 wrote 3; cannot be extended by client 2 read 2, because …`."""
     done = [f"{process_text(e)} {action_text(e)}" for e in prefix.order]
     if len(done) > LISTED_MAX:
         done = [f"{len(done) - LISTED_MAX} operations", *done[-LISTED_MAX:]]

@@ -35,7 +35,7 @@ views.set("others", (place, shown) => {
       const link = element("a", { href: "#operations", "data-op": position });
       const when = all.timed ? `${(all.call[row] / 1e6).toFixed(3)} s ` : "";
       const node = all.names.node[all.node[row]];
-      link.append(`${when}process ${asShown(all.names.process[all.process[row]])}`);
+      link.append(`${when}client ${asShown(all.names.process[all.process[row]])}`);
       link.append(node && ` at ${asShown(node)}`);
       list.append(element("li", {}, link, `: ${asShown(toldOf(all, row).words)}`));
     }

@@ -73,7 +73,7 @@ def test_what_the_target_promises_is_judged() -> None:
         verdict = ModelsByNode(prefixes=prefixes).check(recorded(*backwards))
         assert verdict.judged is prefixes
         assert verdict.valid is not prefixes
-    assert "n2 does not have monotonic-reads: process 1 read [1]" in ModelsByNode(
+    assert "n2 does not have monotonic-reads: client 1 read [1]" in ModelsByNode(
         prefixes=True).check(recorded(*backwards)).why  # fmt: skip
 
 

@@ -40,8 +40,8 @@ def of_registers(*operations: tuple) -> History:
 CAUSAL = {
     "memory": [(0, "write", "x", 1), (1, "write", "x", 2), (0, "read", "x", 2),
                (1, "read", "x", 1)],
-    # Who sees y sees all that process 0 wrote; x may still be 2 if all agree on that order, but
-    # process 1 had read z before process 0 wrote it.
+    # Who sees y sees all that client 0 wrote; x may still be 2 if all agree on that order, but
+    # client 1 had read z before client 0 wrote it.
     "convergence": [(1, "write", "x", 2), (1, "read", "z", None), (0, "write", "z", 1),
                     (0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1),
                     (1, "read", "x", 2)],
@@ -95,16 +95,16 @@ WRITES = (0, "append", 1), (0, "append", 2)
     ("operations", "broken", "why"),
     [
         ([WRITES[0], (0, "read", []), (1, "read", [1])], {"read-your-writes"},
-         "process 0 read [] from x, without 1, which it had appended before"),
+         "client 0 read [] from x, without 1, which it had appended before"),
         ([*WRITES, (1, "read", [1, 2]), (1, "read", [1])], {"monotonic-reads"},
-         "process 1 read [1] from x, without 2, after it had read [1 2] from x"),
+         "client 1 read [1] from x, without 2, after it had read [1 2] from x"),
         ([*WRITES, (1, "read", [2])], {"monotonic-writes"},
-         "process 1 read [2] from x, without 1, which process 0 had appended before it appended 2"),
+         "client 1 read [2] from x, without 1, which client 0 had appended before it appended 2"),
         ([WRITES[0], (1, "read", [1]), (1, "append", 2), (2, "read", [2])],
          {"writes-follow-reads"},
-         "process 2 read [2] from x, without 1, which process 1 had seen before it appended 2"),
+         "client 2 read [2] from x, without 1, which client 1 had seen before it appended 2"),
         ([(0, "write", 1), (1, "write", 2), (2, "read", 2), (2, "read", 1), (2, "read", 2)],
-         {"monotonic-reads"}, "process 2 read 2 from x after it had read 1 from x"),
+         {"monotonic-reads"}, "client 2 read 2 from x after it had read 1 from x"),
         # It took effect, so it had read 1, which nobody wrote.
         ([(1, "cas", [1, 4], "info"), (0, "read", 4)], set(consistency.MODELS[4:]),
          "read 1 from x, which was never written"),
@@ -143,17 +143,17 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
 @pytest.mark.parametrize(
     ("operations", "why", "shown"),
     [
-        (CAUSAL["neither"], "and process 2's [r x 1] (event 10), to which the first was visible, "
+        (CAUSAL["neither"], "and client 2's [r x 1] (event 10), to which the first was visible, "
          "read from the second", [0, 2, 4, 6, 10]),
         ([(0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", None)],
-         "process 1 (event 6) read nothing from x, which process 0 (event 0) set to 1; ",
+         "client 1 (event 6) read nothing from x, which client 0 (event 0) set to 1; ",
          [0, 2, 4, 6]),
         ([(0, "append", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", [])],
-         "process 1 (event 6) read x without 1, which process 0 (event 0) appended;", [0, 2, 4, 6]),
+         "client 1 (event 6) read x without 1, which client 0 (event 0) appended;", [0, 2, 4, 6]),
         ([(0, "append", "x", 1), (0, "append", "x", 2), (1, "read", "x", [2, 1])],
-         "because process 1 read [2 1] from x", [0, 2, 4]),
+         "because client 1 read [2 1] from x", [0, 2, 4]),
         ([(0, "read", "x", 2), (0, "write", "y", 1), (1, "read", "y", 1), (1, "write", "x", 2)],
-         "process 1 (event 6) wrote 2 to x, which process 0 (event 0) read; ", [0, 2, 4, 6]),
+         "client 1 (event 6) wrote 2 to x, which client 0 (event 0) read; ", [0, 2, 4, 6]),
     ],
     ids=["replaced", "initial", "append", "order", "cycle"],
 )  # fmt: skip

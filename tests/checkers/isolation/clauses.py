@@ -16,7 +16,7 @@ from harness.history import Op
 from tests.checkers.isolation.rows import within
 
 NAME = r"(?:process \d+ \()?event (\d+)(?:(?:, [\d.]+ s)?\))?"
-OPERATION = r"process \d+'s \[[^(]*\] \(event (\d+)\)"
+OPERATION = r"client \d+'s \[[^(]*\] \(event (\d+)\)"
 Step = Sequence[Any]
 
 
@@ -88,7 +88,7 @@ class Clauses:
 
     def check(self, sentence: str) -> None:
         """Check each clause of a sentence."""
-        for process, event in re.findall(r"process (\d+) \(event (\d+)", sentence):
+        for process, event in re.findall(r"client (\d+) \(event (\d+)", sentence):
             assert self._all[int(event)].process == int(process)
         reads = sentence.removeprefix("no order explains that ")
         for clause in reads.split("; "):
@@ -214,7 +214,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     ),
     "T did not find K": lambda _, a, k: None in a.read(k),
     "T read V from K, which T deleted": lambda _, a, v, k, b: _register(a, v, k, b, None),
-    "T read V from K, which its own process had deleted before, at T": lambda _, a, v, k, b: (
+    "T read V from K, which the same client had deleted before, at T": lambda _, a, v, k, b: (
         _register(a, v, k, b, None) and _precedes(b, a, in_process=True)
     ),
     "T read V from K, which T had deleted before T began": lambda _, a, v, k, b, c: (
@@ -223,7 +223,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T read V from K, which T deleted, but also its V from K": lambda _, a, v, k, b, x, j: (
         _register(a, v, k, b, None) and x in b.wrote(j) and _read(a, j, x)
     ),
-    "T came before T in its process": lambda _, a, b: _precedes(a, b, in_process=True),
+    "T came before T in the same session": lambda _, a, b: _precedes(a, b, in_process=True),
     "T and T both wrote K": lambda _, a, b, k: bool(a.wrote(k) and b.wrote(k)),
     "T wrote V to K, which T read": lambda _, a, v, k, b: v in a.wrote(k) and _read(b, k, v),
     "T appended V to K, which T read": lambda _, a, v, k, b: v in a.wrote(k) and _read(b, k, v),
@@ -245,10 +245,10 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     ),
     "T read V from K, which T set to V": lambda _, a, v, k, b, w: _register(a, v, k, b, w),
     "T read K without V, which T appended": lambda _, a, k, w, b: _list(a, k, w, b),
-    "T read V from K, which its own process had set to V before, at T": lambda _, a, v, k, w, b: (
+    "T read V from K, which the same client had set to V before, at T": lambda _, a, v, k, w, b: (
         _register(a, v, k, b, w) and _precedes(b, a, in_process=True)
     ),
-    "T read K without V, which its own process had appended before, at T": lambda _, a, k, w, b: (
+    "T read K without V, which the same client had appended before, at T": lambda _, a, k, w, b: (
         _list(a, k, w, b) and _precedes(b, a, in_process=True)
     ),
     "T read V from K, which T had set to V before T began": lambda _, a, v, k, b, w, c: (

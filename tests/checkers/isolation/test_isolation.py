@@ -144,7 +144,7 @@ def test_a_failed_write_must_not_be_read_and_an_unknown_one_may_be() -> None:
     sessions = [[[(W, "x", 1)]], [[(R, "x", 1)]]]
     assert valid_at(pairs(*sessions, kinds={(0, 0): "fail"})) == DIRTY
     why = isolation.check(pairs(*sessions, kinds={(0, 0): "fail"}), "causal").why
-    assert "(G1a, aborted read): process 1 (event 2) read 1 from x, which was aborted" in why
+    assert "(G1a, aborted read): client 1 (event 2) read 1 from x, which was aborted" in why
     assert valid_at(pairs(*sessions, kinds={(0, 0): "info"})) == ALL
 
 
@@ -163,13 +163,13 @@ def test_a_cycle_is_explained() -> None:
     made = pairs([[(W, "x", 1), (W, "y", 1)]], [[(R, "x", 1), (R, "y", None)]])
     verdict = isolation.check(made, "read-atomic")
     assert verdict.why.startswith(
-        "not read-atomic (G-single, read skew): process 1 (event 2) read nothing from y, which "
-        "process 0 (event 0) set to 1, but also its 1 from x"
+        "not read-atomic (G-single, read skew): client 1 (event 2) read nothing from y, which "
+        "client 0 (event 0) set to 1, but also its 1 from x"
     )
     first, second = verdict.evidence["cycle"]
     assert first == {
-        "before": "process 1's [r x 1, r y nil] (event 2)",
-        "after": "process 0's [w x 1, w y 1] (event 0)",
+        "before": "client 1's [r x 1, r y nil] (event 2)",
+        "after": "client 0's [w x 1, w y 1] (event 0)",
         "why": "it read nothing from y, which the second set to 1",
         "kind": "rw",
         "operations": [2, 0],

@@ -69,7 +69,7 @@ def test_both_checkers_judge_alike(
 
 def test_a_number_that_is_read_from_a_list_is_named(tmp_path: Path) -> None:
     path, _ = written(tmp_path, [("info", [[A, 1, 7]]), ("ok", [[R, 1, 7]])])
-    with pytest.raises(UsageError, match="7 was read from the list 1: see process 1"):
+    with pytest.raises(UsageError, match="7 was read from the list 1: see client 1"):
         check_file(path, Reading(model="serializable"))
 
 
@@ -103,7 +103,7 @@ def test_an_index_in_edn_may_stand_anywhere(tmp_path: Path, form: str) -> None:
     path.write_text("\n".join(form % fields.format(kind) for kind in ("invoke", "ok")))
     how = Reading(model="serializable")
     assert Subject(path, how).scanned is not None
-    assert "process 0 (event 0) read 7 from index" in check_file(path, how).verdict.why
+    assert "client 0 (event 0) read 7 from index" in check_file(path, how).verdict.why
 
 
 def test_a_check_of_a_file_does_not_load_what_runs_need() -> None:

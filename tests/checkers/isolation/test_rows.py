@@ -173,13 +173,13 @@ def test_many_deletes_of_the_same_rows_are_decided(level: str) -> None:
 def test_a_stale_absence_is_told() -> None:
     made = sessions([0, INSERT], [0, REMOVE], [0, ["w", 1, 6]], [1, ["r", 1, None]])
     why = isolation.check(made, "strict-serializable").why
-    assert "process 1 (event 6) did not find key 1, which process 0 (event 4) set to 6" in why
+    assert "client 1 (event 6) did not find key 1, which client 0 (event 4) set to 6" in why
 
 
 def test_nobody_is_blamed_who_came_before() -> None:
     its = [0, REMOVE, ["r", 1, None], ["select", {"values": [6, None]}, NONE]], [1, INSERT]
     why = isolation.check(sessions(*its, [2, ["r", 1, None]]), "strict-serializable").why
-    assert "process 2 (event 4) did not find key 1, which process 1 (event 2) set to 5" in why
+    assert "client 2 (event 4) did not find key 1, which client 1 (event 2) set to 5" in why
 
 
 @pytest.mark.parametrize("level", ["strict-serializable", "serializable", "causal"])
@@ -207,7 +207,7 @@ def test_a_reason_is_found_among_many_deletes() -> None:
     deletes = [[6, ["delete", "y", None]] for _ in range(40)]
     its = [3, ["w", "x", 1]], [1, ["r", "y", None], ["w", "x", 2]], [2, ["r", "x", 1]]
     judged = Levels(sessions(*deletes, *its).pairs()).judge("strict-serializable")
-    assert "process 2 (event 84) read 1 from x, which process 1 (event 82) had set" in judged.why
+    assert "client 2 (event 84) read 1 from x, which client 1 (event 82) had set" in judged.why
 
 
 def test_a_read_after_its_own_delete_is_told() -> None:

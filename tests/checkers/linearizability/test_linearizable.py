@@ -297,7 +297,7 @@ def test_keys_are_independent() -> None:
     verdict = check(history(*ops), Register(), independent=True)
     assert verdict.valid is False
     assert verdict.evidence["invalid_keys"] == 1
-    assert verdict.why.startswith("key a: process 0 read nothing")
+    assert verdict.why.startswith("key a: client 0 read nothing")
 
 
 def test_an_empty_history_is_unknown() -> None:

@@ -130,7 +130,7 @@ def test_a_read_value_that_is_missing_is_explained_in_a_sentence() -> None:
     ), Register(), independent=True, of_reads=True)  # fmt: skip
     assert verdict.valid is False
     assert verdict.why == (
-        "key k: process 103 read 1 at n2 at 3.000 s, after process 102 read 2 at n1 by "
+        "key k: client 103 read 1 at n2 at 3.000 s, after client 102 read 2 at n1 by "
         "2.000 s: a value that was read is missing"
     )
     witness = verdict.evidence["witnesses"][0]
@@ -147,20 +147,20 @@ def test_a_lost_append_is_two_operations() -> None:
     ), ListAppend(), independent=True)  # fmt: skip
     assert verdict.valid is False
     assert len(verdict.evidence["witnesses"][0]["operations"]) == 2
-    assert ", without 29, although process 129 appended 29" in verdict.why
+    assert ", without 29, although client 129 appended 29" in verdict.why
     assert verdict.why.endswith("an acknowledged write is lost")
 
 
 def test_a_value_that_was_never_written_is_named() -> None:
     verdict = check(history(operation(0, "read", 9, 0, 10)), Register(), independent=True)
-    assert verdict.why == "key k: process 0 read 9 at n1 at event 0, a value that was never written"
+    assert verdict.why == "key k: client 0 read 9 at n1 at event 0, a value that was never written"
 
 
 def test_a_failed_compare_and_set_is_explained() -> None:
     verdict = check(history(
         operation(0, "write", 1, 0, 10), operation(1, "cas", [5, 6, 4], 20, 30),
     ), CasRegister(), independent=True)  # fmt: skip
-    assert "process 1 compared with 5 and saw 4 at n1" in verdict.why
+    assert "client 1 compared with 5 and saw 4 at n1" in verdict.why
 
 
 def cas(old, new, seen, call, ret) -> Entry:
@@ -317,7 +317,7 @@ def test_a_prefix_names_why_it_can_not_be_extended() -> None:
     ), Register(), independent=True)  # fmt: skip
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"] == (
-        "process 0 wrote 1, process 1 wrote 2; cannot be extended by process 2 read 1, because "
+        "client 0 wrote 1, client 1 wrote 2; cannot be extended by client 2 read 1, because "
         "the state would have to be 1, but is 2"
     )
 
