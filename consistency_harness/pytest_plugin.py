@@ -33,18 +33,22 @@ MARKER = "harness"
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
-        "harness_results", "folder for the results of tests marked with harness", default="results"
+        "harness_results",
+        "folder in which tests marked with @pytest.mark.harness store their results",
+        default="results",
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        f"{MARKER}(target=…, workload=…, nemesis=…, …): run the harness with these options of "
-        "`harness run` before the test, which fails if the run does",
+        f"{MARKER}(target=…, workload=…, nemesis=…, …): call `harness run` with these options "
+        "before the test body, and fail the test if the run fails",
     )
     config.addinivalue_line(
-        "markers", "harness_target(target=…, nodes=…, …): what `harness_database` is"
+        "markers",
+        "harness_target(target=…, nodes=…, …): configure the database that the "
+        "`harness_database` fixture starts",
     )
 
 
@@ -64,7 +68,7 @@ def _options(marker: pytest.Mark | None) -> Mapping[str, Any]:
     if marker is None:
         return {}
     if marker.args:
-        pytest.fail(f"{marker.name} takes arguments by name, as in target=…", pytrace=False)
+        pytest.fail(f"{marker.name} takes only keyword arguments, such as target=…", pytrace=False)
     return marker.kwargs
 
 
@@ -91,7 +95,7 @@ def _run(item: pytest.Item, options: Mapping[str, Any]) -> None:
         for run in runs
         if run["exit_code"] != 0
     ]
-    why = "\n\n".join(said) or done.stderr.strip() or "the harness ended without a word"
+    why = "\n\n".join(said) or done.stderr.strip() or "`harness run` failed without any output"
     pytest.fail(why, pytrace=False)
 
 
@@ -124,9 +128,9 @@ def _words(options: Mapping[str, Any]) -> list[str]:
 
 @pytest.fixture
 def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
-    """A running database. Another target than redis: by the marker `harness_target(target=…,
-    nodes=…, option=…)`, whose arguments are options of `harness run`, or fields of
-    `harness.spec.Spec`."""
+    """Start a database into which the test can inject faults. The default target is redis; use the
+    marker `harness_target(target=…, nodes=…, option=…)` to change it. The marker's arguments are
+    options of `harness run`, or fields of `harness.spec.Spec`."""
     path = _search_path()
     found = find_spec("harness")
     if found is not None and not path.is_installed(found.origin or ""):  # a script may end pytest

@@ -119,7 +119,7 @@ class Host(Protocol):
 def flat(name: str) -> str:
     """Return the name if it is one of a file without a folder; raises ValueError otherwise."""
     if name in ("", ".", "..") or "/" in name or "\0" in name or len(name.encode()) > 255:
-        raise ValueError(f"{name!r} is not a flat file name")
+        raise ValueError(f"{name!r} is not a valid file name without a directory")
     return name
 
 
@@ -190,7 +190,7 @@ class RealDisk:
     def truncate(self, name: str, size: int) -> None:
         check_range(name, size)
         if size > self.size(name):
-            raise OSError(errno.EINVAL, "can't truncate beyond the end of the file", name)
+            raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
         os.ftruncate(self._file(name), size)
 
     def rename(self, old: str, new: str) -> None:

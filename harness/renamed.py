@@ -215,7 +215,7 @@ def names(module: str) -> Callable[[str], Any]:
 
 
 def _warn(old: str, now: str, level: int) -> None:
-    warnings.warn(f"{old} is {now.replace(':', '.')} now", DeprecationWarning, level)
+    warnings.warn(f"{old} has been renamed to {now.replace(':', '.')}", DeprecationWarning, level)
 
 
 @functools.cache
@@ -231,7 +231,7 @@ def current(group: str, name: str) -> str:
     kind = group.rpartition(".")[2].removesuffix("s")
     from harness.printing import echo  # which programs that only import do not need
 
-    echo(f"note: the {kind} {name} is called {moved.now} now", err=True)
+    echo(f"note: the {kind} {name} has been renamed to {moved.now}", err=True)
     return moved.now
 
 

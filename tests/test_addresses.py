@@ -62,18 +62,18 @@ def test_a_url_has_user_password_and_tls(text: str, login: tuple[str | None, str
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("db1:x", "'db1:x' is not host:port"),
-        ("db1:70000", "is not host:port"),
-        ("1.5", "is not host:port"),
-        ("", "no address is given"),
-        (",", "no address is given"),
-        ("http://db1", "begins with http://"),
-        ("redis://db1/3", "another database than 0"),
-        ("unix://", "names no socket"),
-        ("redis://db1?timeout=3", "has a setting after"),
-        ("redis://a,rediss://b", "with TLS and redis:// without"),
+        ("db1:x", "'db1:x' is not a valid address"),
+        ("db1:70000", "is not a valid address"),
+        ("1.5", "is not a valid address"),
+        ("", "expected at least one address"),
+        (",", "expected at least one address"),
+        ("http://db1", "has the unsupported scheme http://"),
+        ("redis://db1/3", "a database other than 0"),
+        ("unix://", "has no socket path"),
+        ("redis://db1?timeout=3", "has an unsupported query parameter"),
+        ("redis://a,rediss://b", "cannot mix rediss://"),
         ("redis://:a@h1,redis://:b@h2", "different users or passwords"),
-        ("redis://word@h1", "one word before the @"),
+        ("redis://word@h1", "ambiguous login before the @"),
     ],
 )
 def test_what_is_no_address_is_refused_in_a_line(text: str, said: str) -> None:
@@ -122,7 +122,7 @@ def test_options_and_addresses_may_not_contradict_each_other() -> None:
     for given_too in ({"username": "bob"}, {"password": "other"}, {"tls": True}):
         with pytest.raises(UsageError):
             login_of(found, **given_too)  # type: ignore[arg-type]
-    with pytest.raises(UsageError, match="a Unix socket has no TLS"):
+    with pytest.raises(UsageError, match="a Unix socket cannot use TLS"):
         login_of(read("/run/redis.sock"), tls=True)
 
 

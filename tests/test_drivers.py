@@ -165,7 +165,7 @@ def test_the_package_is_that_of_the_present_folder(tmp_path: Path) -> None:
     url = "redis://127.0.0.1:1"
     answers, errors = talk("ioredis", tmp_path, REDIS_URL=url)
     assert (answers, errors.strip()) == (
-        [], "there is no package ioredis in this folder: npm install ioredis"
+        [], "the package ioredis is not installed in this folder; run `npm install ioredis`"
     )  # fmt: skip
     (tmp_path / "node_modules" / "ioredis").mkdir(parents=True)
     (tmp_path / "node_modules" / "ioredis" / "index.js").write_text(FAKE)

@@ -48,9 +48,9 @@ def test_a_password_is_given_apart() -> None:
     ("options", "said"),
     [
         ({"time_limt": 3}, "unknown argument time_limt (did you mean 'time_limit'?)"),
-        ({"time_limit": "soon"}, "time_limit soon: give a time"),
-        ({"time_limit": 1, "time_limit_s": 2}, "time_limit_s is given by two names"),
-        ({"nodes": "db1:x"}, "nodes: 'db1:x' is not host:port"),
+        ({"time_limit": "soon"}, "time_limit soon: expected a duration"),
+        ({"time_limit": 1, "time_limit_s": 2}, "time_limit_s is set twice"),
+        ({"nodes": "db1:x"}, "nodes: 'db1:x' is not a valid address"),
         ({"nodes": "db1", "addresses": "db2"}, "give one of them"),
         ({"options": {"a": True}}, "Expected `str`, got `bool`"),
     ],

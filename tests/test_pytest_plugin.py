@@ -27,7 +27,7 @@ def test_the_plugin_in_a_sample_project(tmp_path: Path, options: list[str]) -> N
     )  # fmt: skip
     assert re.search(r"4 failed, 3 passed.* 1 error", done.stdout), done.stdout + done.stderr
     assert "--nemesis is given 2 times: name them in one" in done.stdout
-    assert "harness takes arguments by name, as in target=" in done.stdout
+    assert "harness takes only keyword arguments, such as target=" in done.stdout
     assert "harness_target: Expected `str`, got `bool` - at `$.options[...]`" in done.stdout
     assert "TestOfUnittest::test_nothing_is_lost - Failed: inval" in done.stdout
     assert re.search(r"FAILED .*test_nothing_is_lost - Failed: invalid: set: of", done.stdout)

@@ -49,7 +49,8 @@ def test_an_old_import_warns_once_and_names_what_there_is_now(old: str) -> None:
         exec(f"from {module} import {name}" if name else f"import {module}", {})
     said = [str(each.message) for each in caught]
     whole = TABLE[module].now if module in TABLE else TABLE[old].now
-    assert said == [f"{module if module in TABLE else old} is {whole} now".replace(":", ".")]
+    warned = module if module in TABLE else old
+    assert said == [f"{warned} has been renamed to {whole}".replace(":", ".")]
     assert caught[0].category is DeprecationWarning
     assert caught[0].filename == "<string>", "the line that has to change"
 
@@ -70,8 +71,9 @@ def test_a_name_on_the_command_line_is_told_once(capsys: pytest.CaptureFixture[s
         assert current("harness.targets", "redis") == "redis"
         assert current("harness.targets", "mine.own:Database") == "mine.own:Database"
     assert capsys.readouterr().err.splitlines() == [
-        "note: the workload transactions is called rw-register now",
-        "note: the target targets.vanilla:Redis is called targets.replicated.vanilla:Redis now",
+        "note: the workload transactions has been renamed to rw-register",
+        "note: the target targets.vanilla:Redis has been renamed to "
+        "targets.replicated.vanilla:Redis",
     ]
 
 
@@ -169,7 +171,9 @@ def test_old_names_on_the_command_line_run(
     words = ("run", "--env", "simulated", "--time-limit", "3", "--results", str(tmp_path))
     old = ("--target", "targets.redis_model:RedisModel", "--workload", "transactions")
     assert run_command([*words, *old]) == 0
-    assert "note: the workload transactions is called rw-register now" in capsys.readouterr().err
+    assert (
+        "note: the workload transactions has been renamed to rw-register" in capsys.readouterr().err
+    )
     numbers = "tests.extensions.first_release:Numbers"
     assert run_command([*words, "--target", "redis-model", "--workload", numbers]) == 0
 

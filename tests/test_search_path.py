@@ -191,7 +191,7 @@ class Mine(Register):
     ("does", "why"),
     [
         ('return {}["port"]', "work.py:9, in apply: KeyError: 'port'"),
-        ("pass", "TypeError: apply returned None, not the completed operation"),
+        ("pass", "TypeError: the workload's apply() returned None, but must return"),
     ],
 )
 def test_a_run_says_where_a_workload_has_failed(

@@ -30,7 +30,7 @@ def test_a_number_alone_keeps_the_unit_of_its_option() -> None:
     "text", ["", "soon", "-1", "inf", "nan", "1,5s", "5x", "s", "1s2", "1.2.3s", "0x10", "٣s"]
 )
 def test_what_is_no_time_is_refused_by_the_name_of_its_option(text: str) -> None:
-    with pytest.raises(UsageError, match=r"^--wait .*give a time such as 30s"):
+    with pytest.raises(UsageError, match=r"^--wait .*expected a duration such as 30s"):
         seconds(text, "--wait")
 
 
@@ -56,5 +56,5 @@ def test_a_size_has_its_unit() -> None:
         5, 10_000, 65_536, 1_000_000, 0,
     ]  # fmt: skip
     for text in ("5i", "5ib", "1.5", "-1", "k"):
-        with pytest.raises(UsageError, match="give a size such as"):
+        with pytest.raises(UsageError, match="expected a size such as"):
             size(text, "--value-size")

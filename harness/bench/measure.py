@@ -138,9 +138,11 @@ def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int
     try:
         done = _core.load(host, port, clients, seconds, percent, size, keys, rate, 1)
     except RuntimeError as e:
-        raise EnvironmentFailed(f"the load on port {port} ended: {e}") from e
+        raise EnvironmentFailed(f"the load generator for port {port} failed: {e}") from e
     if done[4]:
-        raise EnvironmentFailed(f"port {port} answered {done[4]} requests with errors: {done[5]}")
+        raise EnvironmentFailed(
+            f"the server on port {port} replied to {done[4]} requests with errors: {done[5]}"
+        )
     return done
 
 
@@ -158,7 +160,9 @@ def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
             )
             for _ in names:
                 if (reply := replies.readline()) != b"+OK\r\n":
-                    raise EnvironmentFailed(f"{server.name} answered SET with {reply!r}")
+                    raise EnvironmentFailed(
+                        f"{server.name} replied to SET with {reply!r} instead of OK"
+                    )
 
 
 def measure(plan: Plan, say: Say) -> Iterator[Results]:
@@ -167,7 +171,7 @@ def measure(plan: Plan, say: Say) -> Iterator[Results]:
     try:
         yield from _measure(plan, say)
     except (rx.RedisError, OSError) as e:
-        raise EnvironmentFailed(f"a server did not answer: {e}") from e
+        raise EnvironmentFailed(f"a server stopped responding during the benchmark: {e}") from e
 
 
 def _measure(plan: Plan, say: Say) -> Iterator[Results]:
@@ -199,7 +203,7 @@ def _machine() -> str:
 def _points(plan: Plan, running: Sequence[Server], size: int, say: Say) -> Iterator[Point]:
     keys = plan.keys_of(size)
     for server in running:
-        say(f"{server.name}: {keys:,} keys of {size} bytes")
+        say(f"{server.name}: writing {keys:,} keys with values of {size} bytes")
         fill(server, keys, size)
     for clients in plan.clients:
         for mix, percent in MIXES.items():
@@ -224,7 +228,7 @@ def _spike(plan: Plan, server: Server, say: Say) -> Spike:
     """Run a steady load, second by second, and take a snapshot meanwhile."""
     fill(server, plan.spike_mb * 10**6 // BALLAST_BYTES, BALLAST_BYTES, "ballast:%09d")
     os.sync()  # so that these writes don't disturb the measurement
-    say(f"{server.name}: a snapshot of {plan.spike_mb} MB of data, under load")
+    say(f"{server.name}: taking a snapshot of {plan.spike_mb} MB of data under load")
     longest: list[tuple[float, float]] = []
     failed: list[EnvironmentFailed] = []
     stop = threading.Event()
@@ -255,7 +259,9 @@ def _spike(plan: Plan, server: Server, say: Say) -> Spike:
             if failed:
                 raise failed[0]
             if time.monotonic() > deadline:
-                raise EnvironmentFailed(f"{server.name}: no snapshot after {SPIKE_MOST_S:.0f} s")
+                raise EnvironmentFailed(
+                    f"{server.name} did not finish its snapshot within {SPIKE_MOST_S:.0f} s"
+                )
             time.sleep(0.02)
         ends = time.monotonic() - started
     time.sleep(SPIKE_AROUND_S)
@@ -285,7 +291,10 @@ async def _away(say: Say) -> list[Away]:
             await target.start()
             host, port = env.control_address("n1")
             for round_trip_ms in AWAY_MS:
-                say(f"memorydb: its log {round_trip_ms} ms away")
+                say(
+                    f"memorydb: measuring with a round trip of {round_trip_ms} ms to the "
+                    "transaction log"
+                )
                 for az in target.azs:
                     for link in (("n1", az), (az, "n1")):
                         await env.network.shape(*link, delay_s=round_trip_ms / 2000)

@@ -73,7 +73,7 @@ def _plots(results: Results, points: list[Point]) -> list[Markup]:
         }
 
     return [
-        plot("requests a second", lines(lambda p: p.rate), size=SMALL, x_label="clients",
+        plot("requests per second", lines(lambda p: p.rate), size=SMALL, x_label="clients",
              logarithmic=False, x_ticks=clients),
         plot("p50, ms", lines(lambda p: _slower(p).p50), size=SMALL, x_label="clients",
              logarithmic=True, x_ticks=clients),
@@ -83,14 +83,14 @@ def _plots(results: Results, points: list[Point]) -> list[Markup]:
 
 
 def _spike(spike: Spike) -> Markup:
-    title = f"{spike.server}: the longest latency in each 50 ms, in ms"
+    title = f"{spike.server}: maximum latency per 50 ms interval, in ms"
     return plot(
         title, {spike.server: spike.longest}, size=WIDE, x_label="seconds", logarithmic=True,
         band=(spike.begins_s, spike.ends_s), dots=False,
     )  # fmt: skip
 
 
-AWAY_LINES = ("write", "read of a key that is being written", "read of a clean key")
+AWAY_LINES = ("write", "read of a key that is being written", "read of a key with no pending write")
 
 
 def _away(results: Results) -> Markup | None:

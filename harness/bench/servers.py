@@ -63,7 +63,9 @@ class Server:
         if any(process.poll() is not None for process in self.processes):
             texts = [log.read_text(errors="replace") for log in sorted(self.folder.glob("*.log"))]
             last = [text.strip().splitlines()[-1] for text in texts if text.strip()]
-            raise EnvironmentFailed(f"{self.name} ended: {' | '.join(last) or 'without output'}")
+            raise EnvironmentFailed(
+                f"{self.name} exited unexpectedly: {' | '.join(last) or 'no output'}"
+            )
 
     def memory_bytes(self) -> int:
         """Return the resident memory of all its processes; 0 if it is unknown."""
@@ -80,11 +82,11 @@ def choose(text: str) -> list[str]:
     names = [name.strip() for name in text.split(",") if name.strip()]
     for name in names:
         if name not in NAMES:
-            raise UsageError(f"--servers {name}: choose from {', '.join(NAMES)}")
+            raise UsageError(f"--servers: unknown server {name!r}; available: {', '.join(NAMES)}")
         if name != REFERENCE:
             find_server(name)
     if not names:
-        raise UsageError("--servers: name at least one")
+        raise UsageError("--servers: expected at least one server name")
     return list(dict.fromkeys(names))
 
 
@@ -175,7 +177,7 @@ def _await_primary(server: Server) -> None:
         if serves(server.port):
             return
         time.sleep(0.05)
-    raise EnvironmentFailed(f"{server.name} did not serve within {START_S:.0f} s")
+    raise EnvironmentFailed(f"{server.name} was not ready to serve requests within {START_S:.0f} s")
 
 
 @contextlib.contextmanager

@@ -51,13 +51,13 @@ def _beside(points: Sequence[Point], other: str) -> Iterator[Shape]:
     if not {REFERENCE, other} <= servers:
         return
     for mix, what, paper, low, high in (
-        ("GET", "Most reads a second", "comparable, or up to 1.5 times", COMPARABLE, 9.9),
-        ("SET", "Most writes a second", "0.62; “about half”", *HALF),
+        ("GET", "Peak reads per second", "comparable, or up to 1.5 times", COMPARABLE, 9.9),
+        ("SET", "Peak writes per second", "0.62; “about half”", *HALF),
     ):
         ours, theirs = _best(points, REFERENCE, mix), _best(points, other, mix)
         ratio = ours / theirs
         yield Shape(
-            f"{what}, beside {other}",
+            f"{what}, memorydb compared with {other}",
             paper,
             f"{ours:,.0f} and {theirs:,.0f}: {ratio:.2f}",
             low <= ratio <= high,
@@ -69,15 +69,15 @@ def _beside(points: Sequence[Point], other: str) -> Iterator[Shape]:
     }  # the least load, as the paper's latencies are of servers that are not saturated
     ours_l, theirs_l = least_loaded[REFERENCE, "GET"].reads, least_loaded[other, "GET"].reads
     yield Shape(
-        f"Read latency, {few} clients, beside {other}",
+        f"Read latency with {few} clients, memorydb compared with {other}",
         "both: p50 under 1 ms, p99 under 2 ms",
         _latencies(ours_l, theirs_l),
         max(ours_l.p50, theirs_l.p50) < 1 and max(ours_l.p99, theirs_l.p99) < 2,
     )
     ours_l, theirs_l = least_loaded[REFERENCE, "SET"].writes, least_loaded[other, "SET"].writes
     yield Shape(
-        f"Write latency, {few} clients, beside {other}",
-        "p50 3 ms, p99 up to 6 ms; of Redis under 1 ms and up to 3 ms",
+        f"Write latency with {few} clients, memorydb compared with {other}",
+        "MemoryDB: p50 3 ms, p99 up to 6 ms; Redis: p50 under 1 ms, p99 up to 3 ms",
         _latencies(ours_l, theirs_l),
         ours_l.p50 > theirs_l.p50 and ours_l.p99 > theirs_l.p99,
     )
@@ -99,28 +99,33 @@ def _far_from_the_log(away: Sequence[Away]) -> Iterator[Shape]:
         d = far.round_trip_ms
         more = far.writes.p50 - near.writes.p50
         yield Shape(
-            f"A write takes a round trip to the log: {d:g} ms more",
-            "write p50 is the log's latency",
+            f"A write waits for one round trip to the transaction log ({d:g} ms round trip)",
+            "the median write latency equals the latency of the transaction log",
             f"p50 {near.writes.p50:.2f} ms, then {far.writes.p50:.2f} ms: {more:.1f} ms more",
             _near(more, d),
         )
         yield Shape(
-            f"A read of a clean key takes no round trip: log {d:g} ms away",
-            "read latency as that of Redis",
+            f"A read of a key with no pending write does not wait for the transaction log ({d:g} "
+            "ms round trip)",
+            "read latency is the same as that of Redis",
             f"p50 {near.reads.p50:.2f} ms, then {far.reads.p50:.2f} ms",
             far.reads.p50 < 0.25 * d,
         )
         wanted = AWAY_CLIENTS / (far.writes.p50 / 1000)
         yield Shape(
-            f"The write rate is clients divided by latency: log {d:g} ms away",
-            "closed loop, until a node saturates",
-            f"{far.rate:,.0f} with {AWAY_CLIENTS} clients, expected {wanted:,.0f}",
+            f"Write throughput equals the number of clients divided by the latency ({d:g} ms round "
+            "trip to the transaction log)",
+            "each client waits for its reply, so latency limits throughput until a node saturates",
+            f"{far.rate:,.0f} writes per second with {AWAY_CLIENTS} clients, expected "
+            f"{wanted:,.0f}",
             _near(far.rate, wanted),
         )
         yield Shape(
-            f"A read of a key that is being written waits: log {d:g} ms away",
+            f"A read of a key with a pending write waits for the commit ({d:g} ms round trip to "
+            "the transaction log)",
             "reads of uncommitted keys inherit the commit's latency",
-            f"p50 {far.hot.p50:.2f} ms, of a clean key {far.reads.p50:.2f} ms",
+            f"p50 {far.hot.p50:.2f} ms, compared with {far.reads.p50:.2f} ms for a key with no "
+            "pending write",
             far.hot.p50 > 0.4 * d,
         )
 
@@ -128,10 +133,14 @@ def _far_from_the_log(away: Sequence[Away]) -> Iterator[Shape]:
 def _while_a_snapshot_is_taken(results: Results) -> Iterator[Shape]:
     for spike in results.spikes:
         within, outside = spike.worst(within=True), spike.worst(within=False)
-        seen = f"longest request {within:.1f} ms during it, {outside:.1f} ms before and after"
+        seen = (
+            f"maximum latency {within:.1f} ms during the snapshot, {outside:.1f} ms before and "
+            "after"
+        )
         if spike.fork_ms is None:
             yield Shape(
-                f"An off-box snapshot has no effect ({spike.server}, {spike.memory_mb:,.0f} MB)",
+                "A snapshot taken by a separate process (off-box) does not affect latency "
+                f"({spike.server}, {spike.memory_mb:,.0f} MB)",
                 "no effect on latency",
                 seen,
                 within < STEADY * outside,
@@ -139,7 +148,7 @@ def _while_a_snapshot_is_taken(results: Results) -> Iterator[Shape]:
         else:
             yield Shape(
                 f"BGSAVE causes a latency spike ({spike.server}, {spike.memory_mb:,.0f} MB)",
-                "67 ms at the fork: 12 ms a GB",
+                "67 ms at the fork, or 12 ms per GB of data",
                 f"{seen}; the fork took {spike.fork_ms:.1f} ms",
                 within > max(SPIKE * spike.usual(), FORK * spike.fork_ms),
             )

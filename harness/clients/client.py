@@ -137,7 +137,10 @@ class DatabaseClient:
 
     def _completed(self, op: Op, done: Op, node: str) -> Op:
         if not isinstance(done, Op):
-            raise TypeError(f"apply returned {done!r:.40}, not the completed operation")
+            raise TypeError(
+                f"the workload's apply() returned {done!r:.40}, but must return the completed "
+                "operation"
+            )
         done.node = node
         if len(encode(done)) > LINE_BYTES_MAX - 64:
             type: OpType = "fail" if op.f in self._reads else "info"

@@ -37,7 +37,9 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
             await connection.call(*self.command())
         except rx.ResponseError as e:
             name = str(self.command()[0]).lower()
-            raise UsageError(f"--write-concern {name}=…: the server says: {e}"[:300]) from e
+            raise UsageError(
+                f"--write-concern {name}=…: the server rejected the command: {e}"[:300]
+            ) from e
 
 
 def parse_concern(text: str) -> WriteConcern | None:
@@ -47,8 +49,8 @@ def parse_concern(text: str) -> WriteConcern | None:
     found = re.fullmatch(r"wait=([0-9]{1,3})|waitaof=([01]),([0-9]{1,3})", text)
     if found is None or not any(int(each or 0) for each in found.groups()):
         raise UsageError(
-            f"--write-concern {text}: give none, wait=REPLICAS as in wait=1, or "
-            "waitaof=LOCAL,REPLICAS as in waitaof=1,1"
+            f"--write-concern {text}: expected none, wait=REPLICAS (as in wait=1) or "
+            "waitaof=LOCAL,REPLICAS (as in waitaof=1,1)"
         )
     replicas, local, files = found.groups()
     if replicas is not None:

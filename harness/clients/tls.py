@@ -25,9 +25,9 @@ def mismatch(address: Address, used: Credentials) -> str | None:
     with contextlib.suppress(OSError):
         if not used.tls:
             _shake_hands(address)
-            return f"{shown(address)} is with TLS: give --tls, or rediss://"
+            return f"{shown(address)} requires TLS; pass --tls, or use a rediss:// URL"
         if _answers_without(address):
-            return f"{shown(address)} is without TLS: leave out --tls, or give redis://"
+            return f"{shown(address)} does not use TLS; remove --tls, or use a redis:// URL"
         return _distrust(address, used)
     return None
 
@@ -62,12 +62,13 @@ def _distrust(address: Address, used: Credentials) -> str | None:
     except ssl.SSLCertVerificationError as e:
         why = e.verify_message.rstrip(".")
         return (
-            f"the certificate of {shown(address)} is not trusted ({why}): give its CA by --tls-ca"
+            f"the certificate of {shown(address)} is not trusted ({why}); pass its CA certificate "
+            "with --tls-ca"
         )
     except ssl.SSLError as e:
         if "CERTIFICATE_REQUIRED" in (e.reason or ""):
             return (
-                f"{shown(address)} wants certificates of its clients: give one by --tls-cert, in a "
-                "file with its key"
+                f"{shown(address)} requires a client certificate; pass --tls-cert with a file that "
+                "contains the certificate and its key"
             )
     return None

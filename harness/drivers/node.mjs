@@ -17,7 +17,9 @@ function load(name) {
     return createRequire(join(process.cwd(), "driver.js"))(name);
   } catch (error) {
     if (error.code !== "MODULE_NOT_FOUND") throw error;
-    console.error(`there is no package ${name} in this folder: npm install ${name}`);
+    console.error(
+      `the package ${name} is not installed in this folder; run \`npm install ${name}\``,
+    );
     process.exit(1);
   }
 }

@@ -66,7 +66,7 @@ async def valkey_glide() -> Call:
         glide.ServerCredentials(password, os.environ.get("REDIS_USERNAME")) if password else None
     )
     if "REDIS_SENTINELS" in os.environ:
-        sys.exit("valkey-glide can't ask Sentinels")
+        sys.exit("the valkey-glide driver does not support Redis Sentinel")
     client: Any
     if nodes := addresses("REDIS_CLUSTER_NODES"):
         seeds = [glide.NodeAddress(*node) for node in nodes]
@@ -112,7 +112,9 @@ async def main(name: str) -> None:
     try:
         call = await DRIVERS[name]()
     except ImportError as e:
-        sys.exit(f"{e}: pip install {name if name != 'redis-py' else 'redis'}")
+        sys.exit(
+            f"{e}; install the driver with `pip install {name if name != 'redis-py' else 'redis'}`"
+        )
     lines = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)

@@ -71,7 +71,7 @@ def read(text: str, what: str = "--nodes", *, port: int = PORT) -> Given:
     """Return the addresses in a text. `port`: where none is written. Raises `UsageError`."""
     pieces = _PIECE.findall(text)
     if not pieces:
-        raise UsageError(f"{what}: no address is given")
+        raise UsageError(f"{what}: expected at least one address, such as 10.0.0.1:6379")
     try:
         found = [_url(piece, port) or _plain(piece, port) for piece in pieces]
     except _Wrong as e:
@@ -91,10 +91,13 @@ def _together(found: Sequence[Given], what: str) -> Given:
     """Return several as one. Raises `UsageError` for those that contradict each other."""
     logins = {(each.username, each.password) for each in found} - {(None, None)}
     if len(logins) > 1:
-        raise UsageError(f"{what}: the addresses have different users or passwords: give one")
+        raise UsageError(
+            f"{what}: the addresses have different users or passwords; use the same login for all "
+            "of them"
+        )
     tls = {each.tls for each in found} - {None}
     if len(tls) > 1:
-        raise UsageError(f"{what}: rediss:// is with TLS and redis:// without: give one of them")
+        raise UsageError(f"{what}: cannot mix rediss:// (TLS) and redis:// (no TLS) addresses")
     username, password = next(iter(logins), (None, None))
     addresses = [address for each in found for address in each.addresses]
     return Given(
@@ -109,12 +112,16 @@ def _url(piece: str, port: int) -> Given | None:
         return None
     scheme = parts["scheme"].lower()
     if scheme not in SCHEMES:
-        raise _Wrong(piece, f"begins with {scheme}://: give redis://, rediss:// or unix://")
+        raise _Wrong(
+            piece, f"has the unsupported scheme {scheme}://; use redis://, rediss:// or unix://"
+        )
     rest, _, query = parts["rest"].partition("?")
     asked = dict(parse_qsl(query, keep_blank_values=True))
     database = asked.pop("db", "0")
     if asked:
-        raise _Wrong(piece, "has a setting after `?`: give it as an option")
+        raise _Wrong(
+            piece, "has an unsupported query parameter after `?`; use a command-line option instead"
+        )
     if scheme == "unix":
         at: Address = _path(piece, unquote(rest))
     else:
@@ -122,10 +129,12 @@ def _url(piece: str, port: int) -> Given | None:
         database = path.strip("/") or database
         at = _plain(host, port).addresses[0]
     if database != "0":
-        raise _Wrong(piece, "names another database than 0, in which tests run")
+        raise _Wrong(piece, "selects a database other than 0, but tests run only in database 0")
     name, colon, password = (parts["login"] or "").partition(":")
     if name and not colon:  # which redis-cli takes for a password, and client libraries for a name
-        raise _Wrong(piece, "has one word before the @: give NAME:PASSWORD@ or :PASSWORD@")
+        raise _Wrong(
+            piece, "has an ambiguous login before the @; write NAME:PASSWORD@ or :PASSWORD@"
+        )
     return Given(
         addresses=[at],
         username=unquote(name) or None,
@@ -136,7 +145,7 @@ def _url(piece: str, port: int) -> Given | None:
 
 def _path(piece: str, path: str) -> Address:
     if not path.strip("/"):
-        raise _Wrong(piece, "names no socket: give its path, as in unix:///run/redis.sock")
+        raise _Wrong(piece, "has no socket path; write it as in unix:///run/redis.sock")
     return str(Path(path).expanduser().absolute()), 0
 
 
@@ -149,7 +158,7 @@ def _plain(piece: str, port: int) -> Given:
     if not colon or piece.endswith("]") or (is_ipv6(piece) and not is_ipv6(host)):
         host, number = piece, str(port)
     if not number.isdecimal() or not 0 < int(number) < 65536 or not _is_host(host):
-        raise _Wrong(piece, "is not host:port, as in 10.0.0.1:6379")
+        raise _Wrong(piece, "is not a valid address; expected host:port, as in 10.0.0.1:6379")
     return Given(addresses=[(host.strip("[]"), int(number))])
 
 

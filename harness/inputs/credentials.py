@@ -59,16 +59,20 @@ def login_of(
     """Return what addresses and options say together. Raises `UsageError` if they contradict each
     other."""
     if given.username is not None and username not in (None, given.username):
-        raise UsageError("--user names another user than the URL of --nodes: give one of them")
+        raise UsageError(
+            "--user and the URL in --nodes specify different users; remove one of them"
+        )
     if given.password is not None and password not in (None, given.password):
         raise UsageError(
-            "the URL of --nodes has another password than --password or HARNESS_PASSWORD: give one "
-            "of them"
+            "the password in the --nodes URL differs from --password or HARNESS_PASSWORD; remove "
+            "one of them"
         )
     if (given.tls or tls) and any(map(is_socket, given.addresses)):
-        raise UsageError("--nodes: a Unix socket has no TLS: leave out --tls and rediss://")
+        raise UsageError("--nodes: a Unix socket cannot use TLS; remove --tls and rediss://")
     if given.tls is False and tls:
-        raise UsageError("--tls, but --nodes redis://… is without it: give rediss://")
+        raise UsageError(
+            "--tls conflicts with the redis:// URL in --nodes, which means no TLS; use rediss://"
+        )
     return Credentials(
         username=given.username or username,
         password=given.password or password,

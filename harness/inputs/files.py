@@ -27,6 +27,6 @@ def read_toml(path: Path, option: str) -> dict[str, Any]:
     try:
         return tomllib.loads(utf8.decoded(to_utf8(path.read_bytes())))
     except OSError as e:
-        raise UsageError(f"{option}: can't read {path}: {e.strerror}") from e
+        raise UsageError(f"{option}: cannot read {path}: {e.strerror}") from e
     except ValueError as e:
         raise UsageError(f"{option} {path}: {e}") from e

@@ -94,4 +94,4 @@ def namesake(module: str) -> str | None:
     if not users or not installed:
         return None
     his, ours = (file[0].removesuffix("/__init__.py") for file in (users, installed))
-    return f"rename {his}: {ours} has the same name"
+    return f"rename {his}: it has the same name as the installed module {ours}"

@@ -39,7 +39,7 @@ def seconds(text: str | float, what: str, *, bare: str = "s") -> float:
         return float(Decimal(typed) * UNITS[bare])
     parts = _TIME.findall(typed) if _TIMES.fullmatch(typed) else []
     if not parts or any(unit not in UNITS for _, unit in parts):
-        raise UsageError(f"{what} {text}: give a time such as 30s, 500ms, 2m or 1.5h")
+        raise UsageError(f"{what} {text}: expected a duration such as 30s, 500ms, 2m or 1.5h")
     return float(sum(Decimal(number) * UNITS[unit] for number, unit in parts))
 
 
@@ -52,7 +52,7 @@ def number(text: str | float, what: str) -> float:
         return float(typed)
     found = _COUNT.fullmatch(typed)
     if found is None:
-        raise UsageError(f"{what} {text}: give a number such as 500 or 20k")
+        raise UsageError(f"{what} {text}: expected a number such as 500 or 20k")
     return float(Decimal(found[1]) * THOUSANDS[found[2]])
 
 
@@ -60,7 +60,7 @@ def whole(text: str | int, what: str) -> int:
     """Return a whole number, which may be written as `100k`. Raises `UsageError`."""
     found = number(text, what)
     if found != int(found):
-        raise UsageError(f"{what} {text}: give a whole number such as 500 or 20k")
+        raise UsageError(f"{what} {text}: expected a whole number such as 500 or 20k")
     return int(found)
 
 
@@ -69,7 +69,7 @@ def size(text: str | int, what: str) -> int:
     found = _SIZE.fullmatch(str(text).strip().lower())
     many = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
     if many != int(many):
-        raise UsageError(f"{what} {text}: give a size such as 100, 10kB or 1MB")
+        raise UsageError(f"{what} {text}: expected a size such as 100, 10kB or 1MB")
     return int(many)
 
 

@@ -12,5 +12,5 @@ def decoded(data: bytes) -> str:
         word = data[max(e.start - 12, 0) : e.start].decode("ascii", "ignore").split("\n")[-1]
         after = f" after {word!r}" if word.strip() else ""
         raise ValueError(
-            f"line {line} is not in UTF-8{after}: save the file with the encoding UTF-8"
+            f"line {line} is not valid UTF-8{after}; save the file with UTF-8 encoding"
         ) from None

@@ -79,7 +79,7 @@ class Conversation:
         self._end_silent()
         if not self._asked:
             if data[:1] != b"-":  # with which it refuses a connection
-                self.lost = "the server has sent a reply to nothing"
+                self.lost = "the server sent an unsolicited reply"
             return
         first = self._asked[0]
         if first.name in _CHANNELS and not self._has_all_channels(first, data):

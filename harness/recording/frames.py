@@ -67,7 +67,7 @@ def read(path: Path) -> Iterator[Frame]:
         with path.open("rb") as file:
             yield from _frames(path, file)
     except OSError as e:
-        raise HistoryError(f"can't read {path}: {e.strerror or e}") from e
+        raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
 
 
 def _frames(path: Path, file: IO[bytes]) -> Iterator[Frame]:
@@ -78,8 +78,8 @@ def _frames(path: Path, file: IO[bytes]) -> Iterator[Frame]:
             kind, connection, time, size = _HEAD.unpack_from(chunk, at)
             if not OPENED <= kind <= LOST:
                 raise HistoryError(
-                    f"{path}: no frame begins at byte {passed + at} (kind {kind}): "
-                    "this is no recording, or it is damaged"
+                    f"{path} is damaged or is not a traffic recording: invalid frame at byte "
+                    f"{passed + at} (kind {kind})"
                 )
             end = at + HEAD_BYTES + size
             if end > whole:

@@ -201,7 +201,7 @@ def operations(
                 frames.write(file, frame)
                 connections.take(frame)
     except OSError as e:
-        raise HistoryError(f"can't write {path}: {e.strerror or e}") from e
+        raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
     connections.end()
     made = grouped(collected)
     if connections.until is not None:

@@ -44,7 +44,7 @@ def shorten(path: Path, server: Server) -> int:
     except OSError as e:
         with contextlib.suppress(OSError):
             made.unlink()
-        raise HistoryError(f"can't take the long values out of {path}: {e.strerror or e}") from e
+        raise HistoryError(f"cannot remove the long values from {path}: {e.strerror or e}") from e
     return count
 
 

@@ -158,7 +158,8 @@ def entry(path: Path, root: Path) -> Entry | None:
             return Entry(
                 path=str(path.relative_to(root)), test=path.parent.name, target="", version="",
                 workload="", nemesis="", seed=0, started="", verdict="error",
-                why=f"written by a later version of harness (format {found}): update harness",
+                why=f"this run was written by a later version of harness (format {found}); update "
+                "harness to read it",
             )  # fmt: skip
         record = msgspec.json.decode(test, type=_Record)
         results = (

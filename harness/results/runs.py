@@ -52,7 +52,7 @@ class Run:
             self.path.mkdir(parents=True)
         except OSError as e:
             raise UsageError(
-                f"can't create {self.path}: {e.strerror}; give another --results"
+                f"cannot create {self.path}: {e.strerror}; choose another folder with --results"
             ) from e
 
     def link_latest(self) -> None:
@@ -99,9 +99,9 @@ class Run:
         try:
             return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
         except FileNotFoundError as e:
-            raise UsageError(f"{self.path} is not a run: it has no {path.name}") from e
+            raise UsageError(f"{self.path} is not a run folder: it has no {path.name}") from e
         except OSError as e:
-            raise UsageError(f"can't read {path}: {e.strerror}") from e
+            raise UsageError(f"cannot read {path}: {e.strerror}") from e
         except (msgspec.MsgspecError, UnicodeError) as e:
             raise UsageError(f"{path} {complaint}: {e}") from e
 
@@ -132,7 +132,7 @@ def write_whole(path: Path, text: str | bytes) -> None:
         else:
             path.write_bytes(data)
     except OSError as e:
-        raise HistoryError(f"can't write {path}: {e.strerror}") from e
+        raise HistoryError(f"cannot write {path}: {e.strerror}") from e
 
 
 def plan_run(root: Path, test: str) -> Run:
@@ -145,10 +145,13 @@ def plan_run(root: Path, test: str) -> Run:
 def find_run(path: Path) -> Run:
     """Return the run of a folder or of a history file; raises `UsageError`."""
     if path.is_file() and path.name != "history.jsonl":
-        raise UsageError(f"{path} is not the history of a run: give --model to judge it alone")
+        raise UsageError(
+            f"{path} is not the history.jsonl of a run; pass --model to check it as a standalone "
+            "history file"
+        )
     run = Run((path.parent if path.is_file() else path).resolve())
     if not run.test.exists():
-        raise UsageError(f"{path} is not a run: it has no test.json")
+        raise UsageError(f"{path} is not a run folder: it has no test.json")
     return run
 
 

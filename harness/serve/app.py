@@ -106,7 +106,7 @@ class Pages:
         try:
             found = news(folder, int(since))
         except (HarnessError, *UNFIT) as e:
-            raise HTTPException(503, "this run can't be read") from e
+            raise HTTPException(503, "the files of this run cannot be read") from e
         return Response(
             msgspec.json.encode(found), media_type="application/json", headers=headers()
         )
@@ -124,7 +124,7 @@ class Pages:
         chosen = request.query_params.getlist("run")
         by_path = {run.path: run for run in self._index.entries()}
         if len(chosen) < 2 or any(path not in by_path for path in chosen):
-            raise HTTPException(400, "choose two runs or more of the list")
+            raise HTTPException(400, "select at least two runs from the list to compare them")
         runs = [by_path[path] for path in reversed(chosen)]  # the list begins with the newest
         first, *others = (tests([run])[0] for run in runs)
         told = [differences(first, other)[0] for other in others]

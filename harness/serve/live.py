@@ -52,12 +52,15 @@ class Progress(msgspec.Struct, frozen=True):
     @property
     def sentence(self) -> str:
         rate = self.operations / self.seconds if self.seconds else 0.0
-        told = f"{self.seconds:.0f} s, {rate:,.0f} operations a second"
+        told = f"{self.seconds:.0f} s, {rate:,.0f} operations per second"
         if self.silent_s < QUIET_S:
             return told
         if self.live:
-            return f"{told}; nothing new for {self.silent_s:.0f} s: it may be judged now"
-        return f"{told}; it ended without a verdict"
+            return (
+                f"{told}; no new operations for {self.silent_s:.0f} s, so the run may be checking "
+                "its history"
+            )
+        return f"{told}; the run ended without a verdict"
 
 
 class News(msgspec.Struct, kw_only=True):
@@ -128,7 +131,7 @@ def _document(record: RunRecord, recorded: Recorded, path: Path) -> Document:
     done = progress(path)
     results = Results(
         valid=UNKNOWN, why="", expect=record.spec.expect, claims={"coverage": coverage},
-        headline="nothing is recorded yet" if done is None else done.sentence,
+        headline="no operations have been recorded yet" if done is None else done.sentence,
     )  # fmt: skip
     made = document(record, results, recorded, workload_of(whole(record)).keys_of)
     # What is not known of a node yet needs no lane.
@@ -154,7 +157,7 @@ def _history(path: Path, since: int) -> History:
                     continue
                 found.append(op)
     except (OSError, msgspec.MsgspecError) as e:
-        raise HistoryError(f"can't read {path}: {e}") from e
+        raise HistoryError(f"cannot read {path}: {e}") from e
     return found
 
 

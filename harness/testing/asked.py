@@ -42,7 +42,9 @@ def asked(
     fault = catalogue.fault(name, commands)
     reason = fault.available(system.target, system.env)
     if reason is not None:
-        raise UsageError(f"{name}: not possible here: {reason}")
+        raise UsageError(
+            f"the fault {name} is not available for this target and environment: {reason}"
+        )
     if victim and name == "partition":
         arguments |= _cut_off(_role(victim, system), system)
     elif victim:
@@ -59,7 +61,7 @@ def _acted_on(fault: Fault) -> str:
         if hint == victims.Name:
             return argument
     takes = ", ".join(get_type_hints(fault.takes)) or "no arguments"
-    raise UsageError(f"{fault.name} does not act on one process; it takes {takes}")
+    raise UsageError(f"the fault {fault.name} cannot be aimed at one process; it takes {takes}")
 
 
 def _role(text: str, system: System[Any, Any]) -> str:

@@ -109,7 +109,7 @@ class Attended:
         """Heal a fault, or all of them in the order in which runs do, and wait until all nodes are
         back."""
         if number is not None and number not in self._active:
-            raise UsageError(f"no fault {number} is active")
+            raise UsageError(f"there is no active fault with the number {number}")
         healed = await self._alone(self._heal(number))
         if healed and not self._active:
             await self._run.target.settle(SETTLE_S)
@@ -140,7 +140,7 @@ class Attended:
         try:
             fault, arguments = await self._resolved(text, given, number)
         except Skipped as e:
-            raise UsageError(f"{text}: not possible now: {e}") from e
+            raise UsageError(f"cannot inject the fault {text!r} now: {e}") from e
         self._add(fault)
         at_s = self._run.now() / 1e9
         self._planned.append(
@@ -148,7 +148,7 @@ class Attended:
         )
         done = await self._do(FaultBegan(fault=fault.name, number=number, arguments=arguments))
         if was_skipped(done):
-            raise UsageError(f"{text}: not possible now: {done.value['skipped']}")
+            raise UsageError(f"cannot inject the fault {text!r} now: {done.value['skipped']}")
         begun = Begun(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
         self._active[number] = begun
         return begun

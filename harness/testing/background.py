@@ -55,7 +55,9 @@ def start(
         if "ready" in told:
             return
         say(told.get("doing") or f"{told['note']}\n")
-    raise EnvironmentFailed(f"the process of the database has ended: see {entry.log}")
+    raise EnvironmentFailed(
+        f"the background process that manages the database exited during startup; see {entry.log}"
+    )
 
 
 def describe(entry: Entry) -> dict[str, Any]:
@@ -71,7 +73,7 @@ def ask(entry: Entry, method: str, path: str, body: Mapping[str, Any] | None = N
     """Send a request to a database, and return the answer. Raises `HarnessError`."""
     kept = entry.read()
     if not entry.runs:
-        raise Unreachable(f"database {entry.name!r} has ended: `harness down` tells why")
+        raise Unreachable(f"database {entry.name!r} has stopped; run `harness down` to see why")
     if kept is None or not kept.url:
         raise UsageError(f"database {entry.name!r} has not started yet")
     if kept.ending:
@@ -85,7 +87,7 @@ def ask(entry: Entry, method: str, path: str, body: Mapping[str, Any] | None = N
         response = connection.getresponse()
         answer = json.loads(response.read())
     except (OSError, http.client.HTTPException, ValueError) as e:
-        raise Unreachable(f"database {entry.name!r} does not answer: {e}") from e
+        raise Unreachable(f"database {entry.name!r} is not responding: {e}") from e
     finally:
         connection.close()
     if response.status >= 400:
@@ -104,7 +106,7 @@ def end(entry: Entry) -> Kept:
     kept = entry.read()
     entry.remove()
     if kept is None:
-        raise Unreachable(f"database {entry.name!r} does not run")
+        raise Unreachable(f"database {entry.name!r} is not running")
     if not kept.ended:
         raise Unreachable(of_the_killed(entry, kept))
     if kept.error is not None:

@@ -48,13 +48,17 @@ class Control:
         given = await _body(request)
         text, for_s = given.pop("fault", None), given.pop("for", None)
         if not isinstance(text, str) or not text.strip():
-            raise UsageError('give a fault, as in {"fault": "kill primary", "for": "5s"}')
+            raise UsageError(
+                'the request must name a fault, as in {"fault": "kill primary", "for": "5s"}'
+            )
         if for_s is not None:
             if isinstance(for_s, bool) or not isinstance(for_s, str | int | float):
-                raise UsageError("for: give a time such as 5s")
+                raise UsageError('the field "for" must be a duration such as 5s')
             for_s = seconds(for_s, "for")
             if not 0 < for_s < math.inf:
-                raise UsageError(f"for: give a time such as 5s, not {for_s:g}")
+                raise UsageError(
+                    f'the field "for" must be a positive duration such as 5s, not {for_s:g}'
+                )
         return await self._database.inject(text, given, for_s)
 
     async def heal(self, request: Request) -> Any:
@@ -70,9 +74,15 @@ class Control:
         async def answered(request: Request) -> Response:
             given = request.headers.get("Authorization", "")
             if "Origin" in request.headers:
-                return _json({"error": "web pages may not ask"}, 403)
+                return _json(
+                    {"error": "requests from web pages (with an Origin header) are not allowed"},
+                    403,
+                )
             if not hmac.compare_digest(given.encode(), f"Bearer {self._token}".encode()):
-                return _json({"error": "give the header Authorization: Bearer TOKEN"}, 401)
+                return _json(
+                    {"error": "missing or wrong token; send Authorization: Bearer TOKEN"},
+                    401,
+                )
             try:
                 return _json(await answer(request))
             except UsageError as e:
@@ -91,11 +101,11 @@ async def _body(request: Request) -> dict[str, Any]:
     async for part in request.stream():
         data += part
         if len(data) > LONGEST:
-            raise UsageError(f"a request has at most {LONGEST} bytes")
+            raise UsageError(f"the request body is larger than the limit of {LONGEST} bytes")
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (msgspec.MsgspecError, UnicodeError) as e:
-        raise UsageError(f"the request is no JSON object: {e}") from e
+        raise UsageError(f"the request body is not a JSON object: {e}") from e
 
 
 def _json(document: Any, status: int = 200) -> Response:

@@ -73,7 +73,10 @@ class Database:
     ) -> None:
         code = self._end()
         if code and error is None:
-            raise EnvironmentFailed(f"the database was not stopped: exit code {code}")
+            raise EnvironmentFailed(
+                "the database did not shut down cleanly: the process that manages it exited with "
+                f"code {code}"
+            )
 
     def _end(self) -> int:
         """End the process, which stops the target first; return its exit code."""
@@ -97,7 +100,9 @@ class Database:
         with self._lock:
             left, self._answers = self._answers, {}
         for future in left.values():
-            future.set_exception(EnvironmentFailed("the process of the database has ended"))
+            future.set_exception(
+                EnvironmentFailed("the process that manages the database has exited")
+            )
 
     def _ask(self, do: str, **given: Any) -> Any:
         assert self._process.stdin is not None
@@ -110,7 +115,7 @@ class Database:
                 self._process.stdin.write(request + "\n")
                 self._process.stdin.flush()
             except (OSError, ValueError) as e:
-                raise EnvironmentFailed("the process of the database has ended") from e
+                raise EnvironmentFailed("the process that manages the database has exited") from e
         return future.result()
 
     @property

@@ -110,7 +110,7 @@ class Keeper:
 
     async def _attend(self, run: RunContext) -> None:
         """Do what is asked for by requests, until that is the end."""
-        run.begin("attend", "waiting until it takes writes")
+        run.begin("attend", "waiting for the database to accept writes")
         _, error = await await_recovery(run.target, run.env, run.env.now(), READY_S)
         if error is not None:
             raise Unreachable(error)
@@ -161,7 +161,9 @@ async def _watch(run: RunContext, end: Callable[[], None]) -> None:
         await asyncio.sleep(LOOK_S)
         lost = await run.env.helpers_ended()
     end()
-    raise EnvironmentFailed(f"{' and '.join(lost)} ended by itself, so the database was stopped")
+    raise EnvironmentFailed(
+        f"{' and '.join(lost)} exited unexpectedly, so the database was stopped"
+    )
 
 
 def main() -> None:
@@ -172,8 +174,8 @@ def main() -> None:
     try:
         if not entry.claim():
             raise UsageError(
-                f"database {asked.name!r} runs already: use it by `harness up --reuse`, or end it "
-                "by `harness down`"
+                f"database {asked.name!r} is already running; reuse it with `harness up --reuse`, "
+                "or stop it with `harness down`"
             )
         before = entry.read()
         if before is not None and not before.ended:

@@ -58,7 +58,10 @@ def folder() -> Path:
         found.mkdir(mode=0o700, parents=True, exist_ok=True)
     except (OSError, RuntimeError) as e:
         why = e.strerror if isinstance(e, OSError) else e
-        raise UsageError(f"no place for the state of databases ({why}): set XDG_STATE_HOME") from e
+        raise UsageError(
+            f"cannot create the state folder for background databases ({why}); set XDG_STATE_HOME "
+            "to a writable folder"
+        ) from e
     return found
 
 
@@ -71,7 +74,7 @@ class Entry:
 
     def __init__(self, name: str) -> None:
         if not 0 < len(os.fsencode(_as_file(name))) <= LONGEST:
-            raise UsageError(f"--name: give 1 to {LONGEST} characters, not {len(name)}")
+            raise UsageError(f"--name must have 1 to {LONGEST} characters, not {len(name)}")
         self.name = name
         self.path = folder() / f"{_as_file(name)}.json"
         self.log = self.path.with_suffix(".log")
@@ -168,12 +171,12 @@ def found(name: str | None) -> Entry:
         return chosen[0]
     names = command_line(entry.name for entry in running)
     if chosen:
-        raise UsageError(f"several databases run: give --name with one of {names}")
-    which = "no database runs" if name is None else f"no database {name!r} runs"
+        raise UsageError(f"several databases are running; pass --name with one of: {names}")
+    which = "no database is running" if name is None else f"no database named {name!r} is running"
     if not running:
-        raise UsageError(f"{which}: start one by `harness up`")
+        raise UsageError(f"{which}; start one with `harness up`")
     if name is None:
-        raise UsageError(f"{which} in this folder: give --name with one of {names}")
+        raise UsageError(f"{which} in this folder; pass --name with one of: {names}")
     raise UsageError(f"{which}: {names}")
 
 
@@ -182,4 +185,7 @@ def of_the_killed(entry: Entry, kept: Kept) -> str:
     it left. The system has ended its servers."""
     shutil.rmtree(Path(kept.run) / "data", ignore_errors=True)
     how = "the machine was restarted" if kept.boot != boot() else "its process was killed"
-    return f"database {entry.name!r} has ended: {how}; what it had written is in {kept.run}"
+    return (
+        f"database {entry.name!r} has stopped because {how}; its logs and recorded data are in "
+        f"{kept.run}"
+    )

@@ -37,7 +37,9 @@ def spec_of(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
         if name not in NAMES:
             raise UsageError(f"unknown argument {name}{meant(name, NAMES)}")
         if NAMES[name] in fields:
-            raise UsageError(f"{name} is given by two names: leave out one")
+            raise UsageError(
+                f"the option {name} is set twice, under two different names; remove one of them"
+            )
         fields[NAMES[name]] = _value(NAMES[name], value, name)
     password = _take_login(fields)
     place = {name: fields.pop(name) for name in PLACE if name in fields}

@@ -42,7 +42,10 @@ class Served:
     def __init__(self, spec: Spec, folder: Path, password: str | None) -> None:
         parts = assemble(spec, folder, password=password)
         if parts.env.simulated:
-            raise UsageError("a test of one's own needs real servers, not a simulation")
+            raise UsageError(
+                "a database for your own tests needs real servers; the simulated environment is "
+                "not supported"
+            )
         self._folder, self._seed = folder, spec.seed
         self._env, self._target, self._system = parts.env, parts.target, parts.system
         if isinstance(self._env, ServesApplications):
@@ -73,7 +76,7 @@ class Served:
 
     async def address(self, node: str) -> Address:
         if node not in self._env.processes:
-            raise UsageError(f"no node {node!r}: there are {', '.join(self._env.processes)}")
+            raise UsageError(f"unknown node {node!r}; available: {', '.join(self._env.processes)}")
         if isinstance(self._env, ServesApplications):
             return self._env.public_address(node)
         return self._env.address(node, seen_from=self._env.client_hosts[0])
@@ -86,7 +89,7 @@ class Served:
             kind, given = asked(name, arguments, rng, self._system)
             injected = await kind.inject(self._system, given)
         except Skipped as e:
-            raise UsageError(f"{name}: not possible now: {e}") from e
+            raise UsageError(f"cannot inject the fault {name!r} now: {e}") from e
         self._faults.append(injected)
         return len(self._faults) - 1, injected.did
 

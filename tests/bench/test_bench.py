@@ -181,11 +181,11 @@ def test_the_shapes_of_the_memorydb_paper_are_found() -> None:
     [
         ({"spikes": [spike("memorydb", 30.0, None)]}, "off-box"),
         ({"spikes": [spike("redis", 3.0, 28.0)]}, "BGSAVE"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 2.5, 0.1, 21.0)]}, "takes a round trip"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 20.0, 21.0)]}, "clean key takes no"),
-        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 0.1, 0.2)]}, "being written waits"),
+        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 2.5, 0.1, 21.0)]}, "one round trip"),
+        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 20.0, 21.0)]}, "does not wait for"),
+        ({"away": [away(0, 2.0, 0.1, 2.0), away(20, 22.0, 0.1, 0.2)]}, "pending write waits"),
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
-          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Most reads"),
+          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Peak reads"),
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
           + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Write latency"),
     ],
@@ -202,7 +202,7 @@ def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_p
     (tmp_path / "bench.html").write_text(html)
     browser.get(f"file://{tmp_path}/bench.html")
     assert browser.page_source.count("<svg") == 3 * 3 + 1 + 2
-    assert "A read of a key that is being written waits" in browser.page_source
+    assert "A read of a key with a pending write waits" in browser.page_source
 
 
 # --- the command
@@ -233,8 +233,8 @@ def test_a_small_benchmark(
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (["--servers", "mysql"], "--servers mysql: choose from memorydb, redis, valkey"),
-        (["--servers", ","], "--servers: name at least one"),
+        (["--servers", "mysql"], "unknown server 'mysql'; available: memorydb, redis, valkey"),
+        (["--servers", ","], "--servers: expected at least one server name"),
         (["--clients", "1,x"], "--clients 1,x: give whole numbers such as 1,10,50"),
         (["--sizes", "0"], "--sizes 0: give whole numbers"),
     ],
@@ -283,5 +283,5 @@ def test_a_server_that_dies_is_one_line_of_error(nothing_left: Path) -> None:
     os.kill(int(server_process.split()[0]), signal.SIGKILL)
     _, err = process.communicate(timeout=60)
     assert process.returncode == 255
-    assert err.startswith("harness: the load on port ")
+    assert err.startswith("harness: the load generator for port ")
     assert err.count("\n") == 1

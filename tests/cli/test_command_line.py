@@ -199,13 +199,15 @@ BAD = {
     "run --nemesis meteor": "unknown fault 'meteor'; available: ambush, client-pause,",
     "run --nemesis partition-ring": "needs at least 4 nodes",
     "run --nodes 1 --nemesis failover": "needs at least 2 nodes",
-    "run --nodes ²": "--nodes: '²' is not host:port",
-    "run --nodes redis://CLOSED/2": "names another database than 0",
-    "run --nodes redis://CLOSED --tls": "give rediss://",
-    "run --nodes unix:///no/such.sock --tls": "a Unix socket has no TLS",
-    "run --time-limit soon": "--time-limit soon: give a time such as 30s, 500ms, 2m or 1.5h",
-    "run --max-p99 1,5s": "--max-p99 1,5s: give a time such as",
-    "run --rate many": "--rate many: give a number such as 500 or 20k",
+    "run --nodes ²": "--nodes: '²' is not a valid address",
+    "run --nodes redis://CLOSED/2": "selects a database other than 0",
+    "run --nodes redis://CLOSED --tls": "use rediss://",
+    "run --nodes unix:///no/such.sock --tls": "a Unix socket cannot use TLS",
+    "run --time-limit soon": (
+        "--time-limit soon: expected a duration such as 30s, 500ms, 2m or 1.5h"
+    ),
+    "run --max-p99 1,5s": "--max-p99 1,5s: expected a duration such as",
+    "run --rate many": "--rate many: expected a number such as 500 or 20k",
     "run --time-limit 1e99": "--time-limit must be between",
     "run --target os:path": "it is not a class",
     "run --target harness.history:Op": "is not a target: it has no promises",
@@ -224,7 +226,7 @@ BAD = {
     "run --option port=1": "--option port: the harness sets this option itself",
     "run --option no-such-option=1": "did not start: n1 ended:",
     "run --nodes 0": "--nodes must be between 1",
-    "run --nodes localhost:x": "'localhost:x' is not host:port",
+    "run --nodes localhost:x": "'localhost:x' is not a valid address",
     "run --nodes CLOSED --nemesis kill": "the external environment can't kill processes",
     "run --nodes CLOSED --nemesis partition-ring": "links between nodes (docker, ",
     "run --env external": "--env external: give --nodes host:port",
@@ -239,7 +241,7 @@ BAD = {
     "run --timeout 0": "--timeout must be between 0.01",
     "run --workload wait --timeout 0.5": "needs a --timeout of 0.7 or more",
     "run --port 70000": "--port must be between 1 and",
-    "run --results /proc/nowhere": "can't create /proc/nowhere/",
+    "run --results /proc/nowhere": "cannot create /proc/nowhere/",
     "run --nonsense": "No such option",
     "run --seed x": "is not a valid integer",
     "fly": "no such command 'fly'",
@@ -250,9 +252,9 @@ BAD = {
     "check broken.jsonl --model register": "broken.jsonl:1: expected an operation",
     "check torn.jsonl --model register --independent": "is not [key, value]",
     "check": "Missing argument",
-    "report nowhere": "nowhere is not a run: it has no test.json",
+    "report nowhere": "nowhere is not a run folder: it has no test.json",
     "demo --binary /no/such/server": "is not an executable file",
-    "demo --results /proc/nowhere": "can't create /proc/nowhere/",
+    "demo --results /proc/nowhere": "cannot create /proc/nowhere/",
 }
 
 
@@ -308,7 +310,7 @@ def test_without_a_server_the_error_names_the_options(nothing_left: Path, monkey
     env = {"PATH": "/nowhere", "PYTHONPATH": str(hide)}
     code, _, err = as_process(nothing_left, "run", env=env)
     assert code == 254
-    assert "no redis-server found: give --binary, set HARNESS_REDIS_SERVER" in err
+    assert "cannot find redis-server: pass --binary, set HARNESS_REDIS_SERVER" in err
 
 
 def test_a_taken_port_is_named(harness: Harness) -> None:

@@ -272,7 +272,7 @@ def test_runs_are_repeated_until_one_is_invalid(capsys: pytest.CaptureFixture[st
 @pytest.mark.parametrize(
     ("args", "message"),
     [
-        (["--baseline", "none.toml"], "--baseline: can't read none.toml: No such file"),
+        (["--baseline", "none.toml"], "--baseline: cannot read none.toml: No such file"),
         (["--baseline", "bad.toml"], "--baseline bad.toml: Object contains unknown field `clam`"),
         (["--require-fault", "kill"], "--require-fault kill: give a fault and a number"),
         (["--summary", "no/s.md"], "--summary: no such folder: no"),

@@ -131,7 +131,7 @@ def test_what_does_not_run_is_told(folder: Path, capsys: pytest.CaptureFixture[s
 @pytest.mark.parametrize(
     ("args", "message"),
     [
-        (["matrix", "--file", "no.toml"], "--file: can't read no.toml: No such file"),
+        (["matrix", "--file", "no.toml"], "--file: cannot read no.toml: No such file"),
         (["matrix", "--file", "m.toml", "--seeds", "2"], "--file says what to combine"),
         (["matrix", "--", "--test-count", "2"], "--test-count: it is for the whole matrix"),
         (["matrix", "--", "--quiet"], "--json or --quiet: it is for the whole matrix"),

@@ -161,7 +161,7 @@ def test_all_commands_tell_it() -> None:
     [
         ("bench --seconds 10ms", "--seconds 10ms: give 0.1s or more"),
         ("check x --model register --seconds 0", "--seconds 0: give 0.001s or more"),
-        ("selftest --budget soon", "--budget soon: give a time such as 30s"),
+        ("selftest --budget soon", "--budget soon: expected a duration such as 30s"),
     ],
 )
 def test_times_of_other_commands_are_read_alike(

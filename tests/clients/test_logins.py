@@ -134,8 +134,8 @@ def test_tls_on_one_side_only_is_told_with_its_cause(
     server: Server, target: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     for port, options, said in (
-        (server.port, ["--tls"], "is without TLS: leave out --tls"),
-        (server.tls_port, [], "is with TLS: give --tls"),
+        (server.port, ["--tls"], "does not use TLS; remove --tls"),
+        (server.tls_port, [], "requires TLS; pass --tls"),
     ):
         code = run_command(["run", "--target", target, "--nodes", f"{LOOPBACK}:{port}", *options,
                             "--results", str(tmp_path)])  # fmt: skip
@@ -154,7 +154,7 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
         assert len(err.splitlines()) == 1
         return err
 
-    assert ": give its CA by --tls-ca" in refused()
+    assert "; pass its CA certificate with --tls-ca" in refused()
     missing = str(tmp_path / "missing.pem")
     assert (
         refused("--tls-ca", missing, code=254)
@@ -164,7 +164,7 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
         client.config_set("tls-auth-clients", "yes")
         try:
             ca = client.config_get("tls-ca-cert-file")["tls-ca-cert-file"]
-            assert "wants certificates of its clients: give one by" in refused("--tls-ca", ca)
+            assert "requires a client certificate; pass --tls-cert" in refused("--tls-ca", ca)
             said = refused("--tls-ca", ca, "--tls-cert", ca, code=254)
             assert said == f"harness: --tls-cert {ca}: it needs a certificate and its key\n"
         finally:

@@ -228,5 +228,5 @@ def test_a_file_in_a_windows_code_page_is_refused_with_the_line_and_the_remedy(
     path.write_bytes('{:type :invoke, :process 0}\n{:f :read, :value "Zoë"}'.encode("cp1252"))
     assert run_command(["check", "--model", "register", str(path)]) == 254
     said = capsys.readouterr().err
-    assert "line 2 is not in UTF-8" in said
-    assert "save the file with the encoding UTF-8" in said
+    assert "line 2 is not valid UTF-8" in said
+    assert "save the file with UTF-8 encoding" in said

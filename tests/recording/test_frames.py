@@ -57,5 +57,5 @@ def test_another_file_is_refused_with_the_place(tmp_path):
     path.write_bytes(written(Frame(frames.OPENED, 1, 4, b"n1")) + b'{"index":0,"time":12345}')
     with pytest.raises(HistoryError, match=re.escape("byte 19 (kind 123)")):
         list(frames.read(path))
-    with pytest.raises(HistoryError, match="can't read"):
+    with pytest.raises(HistoryError, match="cannot read"):
         list(frames.read(tmp_path / "none"))

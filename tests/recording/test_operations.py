@@ -369,8 +369,8 @@ def test_what_was_said_as_a_whole(tape):
     tape.tell(b"+OK\r\n", 4)
     assert tape.recording().seen == TrafficSeen(
         connections=4, commands=4, idle=3, asked={"PING": 1}, written=2, unknown={"JSON.SET": 1},
-        lost={"what is said is no RESP": 1, "the server has sent a reply to nothing": 1},
-            whole=False,
+        lost={"what is said is no RESP": 1, "the server sent an unsolicited reply": 1},
+        whole=False,
     )  # fmt: skip
 
 

@@ -113,6 +113,6 @@ def test_a_history_that_can_not_be_written_again_stays(tape, tmp_path):
     path = tmp_path / "history.jsonl"
     before = written(tape, path)
     (tmp_path / "history.jsonl.shorter").mkdir()
-    with pytest.raises(HistoryError, match="can't take the long values out of"):
+    with pytest.raises(HistoryError, match="cannot remove the long values from"):
         shorten(path, RecordedCommands())
     assert read_history(path)[0] == before

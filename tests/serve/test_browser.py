@@ -75,7 +75,7 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
     browser.get(address)
     for box in browser.find_elements(By.NAME, "run")[1:]:
         box.click()
-    press(browser, "Compare the ticked runs")
+    press(browser, "Compare the selected runs")
     WebDriverWait(browser, 20).until(url_contains("/compare"))
     assert "1 invalid; set fails now" in rows(browser, 2)[1]
 
@@ -90,7 +90,7 @@ def test_a_run_in_progress_is_followed(
     )  # fmt: skip
 
     def growth(_: object) -> str | None:
-        found = re.search(r"(\d+) s, [\d,]+ operations a second", browser.page_source)
+        found = re.search(r"(\d+) s, [\d,]+ operations per second", browser.page_source)
         return found and found[1]
 
     wait = WebDriverWait(browser, 40, 0.2)

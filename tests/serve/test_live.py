@@ -77,7 +77,7 @@ def test_only_what_is_new_is_told(client: TestClient, run: Run, whole: Run) -> N
 def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole: Run) -> None:
     page = client.get("/live/test/run")
     assert str(page.url).endswith("/runs/test/run/report.html")
-    assert "nothing is recorded yet" in page.text
+    assert "no operations have been recorded yet" in page.text
     run.history.write_bytes(whole.history.read_bytes())
     page = client.get("/runs/test/run/report.html")
     assert "no verdict yet" in page.text

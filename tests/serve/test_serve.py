@@ -63,7 +63,7 @@ def test_runs_are_listed_searched_filtered_and_sorted(client: TestClient) -> Non
     page = client.get("/").text
     assert "<h1>4 runs</h1>" in page
     assert page.index("run03") < page.index("run01"), "the newest first"
-    assert "3 s, 7 operations a second" in page, "the run in progress"
+    assert "3 s, 7 operations per second" in page, "the run in progress"
     assert 'http-equiv="refresh"' in page
     assert "<h1>1 of 4 runs</h1>" in client.get("/?verdict=invalid").text
     assert "<h1>1 of 4 runs</h1>" in client.get("/?q=LOST").text
@@ -82,7 +82,7 @@ def test_runs_that_fail_alike_are_one_line(results: Path, client: TestClient) ->
         add(results, f"run{i + 10}", valid=False, why=f"lost {i}", workload="queue")
     page = client.get("/").text
     assert page.count("<tbody") == 4, "of 64 runs"
-    assert "and 60 more that fail alike" in page
+    assert "and 60 more with the same failure" in page
     assert page.count('name="run"') == 53, "those that unfold are not too many"
     assert client.get("/?like=redis+queue%3A+set").text.count("<tbody") == 61
 

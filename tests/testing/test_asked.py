@@ -63,9 +63,9 @@ def test_a_kind_of_partition_is_a_word(system: System[Any, Any]) -> None:
         ("", {}, "unknown fault ''"),
         ("kil primary", {}, "unknown fault 'kil'"),
         ("kill primary", {"victims": "n1"}, "unknown argument 'victims'"),
-        ("power-all n1", {}, "does not act on one process"),
+        ("power-all n1", {}, "cannot be aimed at one process"),
         ("slow n1", {"delay_ms": "soon"}, "Expected `int`, got `str`"),
-        ("takeover n1", {}, "not possible here"),
+        ("takeover n1", {}, "is not available for this target"),
     ],
 )
 def test_what_means_nothing_is_refused(

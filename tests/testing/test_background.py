@@ -65,7 +65,7 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
     assert client.set("stock", 7)
     again = harness("up")
     assert again.returncode == 254
-    assert "database 'shop' runs already" in again.stderr
+    assert "database 'shop' is already running" in again.stderr
     assert harness("up", "--export").stdout == "false\n", "which `eval` fails by"
     exported = harness("up", "--reuse", "--export").stdout
     assert f"export REDIS_URL={told['variables']['REDIS_URL']}\n" in exported
@@ -81,7 +81,7 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
     assert down.returncode == 1
     assert re.search(r"invalid +kept-writes: .*SET stock 7", down.stdout)
     assert "faults kill" in down.stdout
-    assert "no database runs" in harness("down").stderr
+    assert "no database is running" in harness("down").stderr
 
 
 @pytest.mark.real
@@ -149,8 +149,8 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
 @pytest.mark.parametrize(
     ("part", "why"),
     [("harness.testing.keeper", "its process was killed"),
-     ("harness.environments.proxy", "the fault proxy ended by itself"),
-     ("harness.environments.guard", "the guard ended by itself")],
+     ("harness.environments.proxy", "the fault proxy exited unexpectedly"),
+     ("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip
 def test_nothing_goes_on_when_a_part_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str
@@ -159,7 +159,7 @@ def test_nothing_goes_on_when_a_part_is_killed(
     (process,) = [p for p in processes_of(nothing_left) if f" {part} " in f"{p} "]
     os.kill(int(process.split()[0]), signal.SIGKILL)
     wait_until(lambda: not processes_of(nothing_left), 0.1)
-    assert "has ended" in harness("fault", "kill").stderr
+    assert "has stopped" in harness("fault", "kill").stderr
     down = harness("down")
     assert down.returncode in (253, 255)
     assert why in down.stderr
@@ -227,7 +227,7 @@ def test_a_database_is_found_from_the_folders_around_it_only(
         (tmp_path / folder).mkdir(parents=True, exist_ok=True)
         monkeypatch.chdir(tmp_path / folder)
         if folder == "other":
-            with pytest.raises(UsageError, match="in this folder: give --name with one of shop"):
+            with pytest.raises(UsageError, match="in this folder; pass --name with one of: shop"):
                 found(None)
         else:
             assert found(None).path == entry.path
