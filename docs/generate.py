@@ -142,12 +142,12 @@ def targets() -> str:
 
 def target_options() -> str:
     settings = {name: load("harness.targets", name).settings for name in names("harness.targets")}
-    return table(("target", "--option", "what it is for"), _shared(settings))
+    return table(("target", "--option", "description"), _shared(settings))
 
 
 def environment_options() -> str:
     found = {name: options_of(name) for name in names("harness.environments")}
-    return table(("environment", "option", "what it is for"), _shared(found))
+    return table(("environment", "option", "description"), _shared(found))
 
 
 def _shared(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
@@ -160,13 +160,13 @@ def _shared(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
 
 
 def options() -> str:
-    text = ""
-    parent = click.Context(cli, info_name="harness", **cli.context_settings)
+    parent = click.Context(cli, info_name="harness", terminal_width=88)
+    text = f"## harness\n\n```\n{click.unstyle(cli.get_help(parent))}\n```\n\n"
     for name in COMMANDS:
         command = cli.get_command(parent, name)
         assert command is not None
         context = click.Context(command, parent=parent, info_name=name)
-        text += f"## harness {name}\n\n```\n{command.get_help(context).rstrip()}\n```\n\n"
+        text += f"## harness {name}\n\n```\n{click.unstyle(command.get_help(context))}\n```\n\n"
     return text.rstrip() + "\n"
 
 

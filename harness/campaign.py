@@ -77,7 +77,7 @@ def run(
 
 def _judge_and_report(folder: Run, say: Notify = lambda text: None) -> Results:
     try:
-        say("judging the history")
+        say("checking the history")
         judged = judge(folder)
         say("writing the report")
         report(judged)
@@ -167,7 +167,7 @@ def judge_again(folder: Run) -> Judged:
     try:
         folder.write_results(judged.results)
     except HistoryError as e:
-        judged.results.warnings.append(f"the verdict is not kept: {e}")
+        judged.results.warnings.append(f"the verdict could not be saved: {e}")
     return judged
 
 

@@ -51,8 +51,8 @@ class LoginRefused(Unreachable):
     @classmethod
     def by(cls, who: str, error: BaseException) -> LoginRefused:
         return cls(
-            f"{who} refuses the login ({str(error).rstrip('.')}): give the password by "
-            "HARNESS_PASSWORD or --password, and an ACL user by --user"
+            f"{who} rejected the login ({str(error).rstrip('.')}): set the password with "
+            "HARNESS_PASSWORD or --password, and the ACL user with --user"
         )
 
 

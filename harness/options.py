@@ -45,10 +45,12 @@ class Option(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not self.name.isidentifier():
-            raise UsageError(f"{self.name!r} can't be the name of a field: use letters, digits, _")
+            raise UsageError(f"{self.name!r} is not a valid option name: use letters, digits and _")
         if not self.flag:
             msgspec.structs.force_setattr(self, "flag", f"--{self.name.replace('_', '-')}")
         if not self.flag.startswith("--"):
-            raise UsageError(f"{self.flag!r} can't be a flag: begin it with --")
+            raise UsageError(f"{self.flag!r} is not a valid flag: it must start with --")
         if self.kind not in get_args(Kind):
-            raise UsageError(f"{self.flag}: {self.kind!r} is none of {', '.join(get_args(Kind))}")
+            raise UsageError(
+                f"{self.flag}: {self.kind!r} is not one of {', '.join(get_args(Kind))}"
+            )

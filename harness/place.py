@@ -37,10 +37,11 @@ def readable(group: str) -> Iterator[Option]:
             options: list[Option] = list(load(group, name))
             words = [word for each in options for word in (each.name, each.flag)]
             if both := sorted(word for word in words if word in taken or words.count(word) > 1):
-                raise UsageError(f"{taken.get(both[0], 'another option')} has {both[0]}, too")
+                owner = taken.get(both[0], "another option")
+                raise UsageError(f"{both[0]} is already used by {owner}")
         except Exception as e:  # importing a module may raise anything
             why = e if isinstance(e, UsageError) else said(e)
-            echo(f"warning: the options of {name} are left out: {why}", err=True)
+            echo(f"warning: ignoring the options of {name}: {why}", err=True)
         else:
             taken |= dict.fromkeys(words, name)
             yield from options

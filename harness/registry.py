@@ -44,18 +44,20 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
         try:
             return found[name].load()
         except ImportError as e:  # as where a package of the user's has the name of ours
-            raise UsageError(f"can't load the {kind} {name!r}: {place(e) or said(e)}") from e
+            raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
     if ":" in name:
         module, _, attribute = name.partition(":")
         if module.endswith(".py"):
-            raise UsageError(f"{name!r}: give the module, as in {Path(module).stem}:{attribute}")
+            raise UsageError(
+                f"{name!r}: pass a module, not a file: {Path(module).stem}:{attribute}"
+            )
         admit_users_modules()
         try:
             made = getattr(importlib.import_module(module), attribute)
         except Exception as e:  # importing a module may raise anything
-            raise UsageError(f"can't load the {kind} {name!r}: {place(e) or said(e)}") from e
+            raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
         if not isinstance(made, type):
-            raise UsageError(f"can't load the {kind} {name!r}: it is not a class")
+            raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
         made = adapted(kind, made)
         lacking = [each for each in _REQUIRED[kind] if not hasattr(made, each)]
         if lacking:
@@ -64,7 +66,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
         return made
     known = dict.fromkeys([*sorted(found), *others])
     raise UsageError(
-        f"unknown {kind} {name!r}{meant(name, known)}; available: {', '.join(known)}, or give "
+        f"unknown {kind} {name!r}{meant(name, known)}; available: {', '.join(known)}, or pass "
         "module:Class"
     )
 

@@ -187,7 +187,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         if text.strip().isdecimal():
             self._set(nodes=int(text))
         elif self.addresses is not None:
-            raise UsageError("nodes and addresses are both addresses: give one of them")
+            raise UsageError(
+                "both `nodes` and `addresses` contain addresses: pass only one of them"
+            )
         else:
             self._set(nodes=None, addresses=text)
 
@@ -196,8 +198,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         given = read(text, port=usual_port(self.target))
         if given.password is not None:
             raise UsageError(
-                "--nodes: a specification is stored, so it can't have the password of a URL: give "
-                "that apart"
+                "--nodes: the URL must not contain a password, because the specification is saved "
+                "with the results: pass the password separately"
             )
         login = login_of(given, self.username, tls=self.tls)
         self._set(addresses=given.text, username=login.username, tls=login.tls)
@@ -205,23 +207,19 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     def _take_application(self) -> None:
         """Have the time that the application is repeated for as that of the run."""
         if self.workload != APPLICATION:
-            raise UsageError("--application is the workload: leave out --workload")
+            raise UsageError("--application replaces the workload: remove --workload")
         length_s = self.time_limit_s if self.repeat_s is None else self.repeat_s
         self._set(time_limit_s=length_s)
 
     def _check(self) -> None:
         """Raise `UsageError` for what can't be."""
-        names = naming(self.place)
-        if names is not None and self.nodes not in (None, self.node_count):
-            raise UsageError(
-                f"--nodes: with {names.flag} each {names.node} is a node: leave it out"
-            )
+        self._check_nodes()
         checks = [
             (1 <= self.node_count <= 20, "--nodes must be between 1 and 20"),
             (1 <= self.concurrency <= 2000, "--concurrency must be between 1 and 2000"),
             (
                 self.rate == 0 or 0.001 <= self.rate <= 1e9,
-                "--rate must be 0, or between 0.001 and 1e9 a second",
+                "--rate must be 0, or between 0.001 and 1e9 operations per second",
             ),
             *self._checks_of_times(),
             (
@@ -231,20 +229,22 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             ),
             (
                 self.clients != "stubborn" or self.concurrency > 2,
-                "--clients stubborn needs --concurrency 3 or more: some stay, others do not",
+                "--clients stubborn requires --concurrency 3 or more, so that some clients stay "
+                "with the old primary while others switch",
             ),
             (
                 self.plan is None or self.nemesis in ("none", "all"),
-                "--plan names the faults: leave out --nemesis, or give `all` to have a simulation "
-                "draw its world",
+                "--plan already lists the faults: remove --nemesis, or pass --nemesis all to "
+                "randomize the simulator's configuration",
             ),
             (
                 not self.storm or (self.nemesis != ALL and self.rest_s is None),
-                "--storm needs faults by name, and has no cycles: leave out `all` and --rest",
+                "--storm cannot be combined with --nemesis all or --rest: list the faults by name, "
+                "and remove --rest",
             ),
             (
                 self.max_loss_s is None or self.workload == "set",
-                "--max-loss needs --workload set, whose elements stay if nothing is lost",
+                "--max-loss requires --workload set, in which every lost write can be counted",
             ),
             (
                 self.value_size is None or 0 <= self.value_size <= VALUE_SIZE_MAX,
@@ -256,7 +256,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             ),
             (
                 self.keys is None or self.workload == "register",
-                "--keys needs --workload register, which writes some once and reads them again",
+                "--keys requires --workload register",
             ),
             (
                 self.max_recovery_s is None or 0 < self.max_recovery_s <= 600,
@@ -265,20 +265,29 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             (
                 self.application is not None
                 or (self.repeat_s is None and not self.application_variables),
-                "--for and --application-variable need --application",
+                "--for and --application-variable require --application",
             ),
             (
                 self.driver is None or self.application is None,
-                "--driver plays a workload, and --application is one: give one of them",
+                "--driver and --application cannot be combined: --driver runs a built-in workload, "
+                "and --application runs your own",
             ),
             (
                 self.first_port is None or 0 < self.first_port <= 65535 - self.node_count,
-                "--port must be between 1 and 65535 less the number of nodes",
+                "--port must be between 1 and 65535 minus the number of nodes",
             ),
         ]
         for holds, message in checks:
             if not holds:
                 raise UsageError(message)
+
+    def _check_nodes(self) -> None:
+        names = naming(self.place)
+        if names is not None and self.nodes not in (None, self.node_count):
+            raise UsageError(
+                f"{names.flag} already sets the number of nodes, one per {names.node}: "
+                "remove --nodes"
+            )
 
     def _checks_of_times(self) -> list[tuple[bool, str]]:
         return [
@@ -423,7 +432,7 @@ def parse_concurrency(text: str, nodes: int) -> int:
     number = text.removesuffix("n")
     if not number.isdecimal() or int(number) == 0:
         raise UsageError(
-            f"--concurrency {text}: give a number such as 10, or 3n for three "
+            f"--concurrency {text}: expected a number such as 10, or 3n for three "
             "times the number of nodes"
         )
     return int(number) * (nodes if text.endswith("n") else 1)
@@ -433,7 +442,7 @@ def parse_counts(option: str, text: str) -> list[int]:
     """Return the numbers in `1,10,50`, sorted; raises `UsageError`."""
     given = listed(text)
     if not given or not all(word.isdecimal() and 0 < int(word) <= 10**6 for word in given):
-        raise UsageError(f"{option} {text}: give whole numbers such as 1,10,50")
+        raise UsageError(f"{option} {text}: expected positive integers such as 1,10,50")
     return sorted({int(word) for word in given})
 
 
@@ -443,11 +452,11 @@ def parse_options(texts: tuple[str, ...], flag: str = "--option") -> dict[str, s
     for text in texts:
         name, equals, value = text.partition("=")
         if not equals or not name:
-            raise UsageError(f"{flag} {text}: give name=value, as in appendonly=yes")
+            raise UsageError(f"{flag} {text}: expected NAME=VALUE, such as appendonly=yes")
         if name.endswith(("-ms", "-milliseconds")) and not value.isdecimal():
             given_ms = seconds(value, f"{flag} {name}", bare="ms") * 1000
             if not math.isclose(given_ms, round(given_ms)):
-                raise UsageError(f"{flag} {text}: give whole milliseconds")
+                raise UsageError(f"{flag} {text}: expected a whole number of milliseconds")
             value = str(round(given_ms))
         options[name] = value
     return options

@@ -134,7 +134,7 @@ def test_a_specification_takes_addresses_for_nodes() -> None:
 
 
 def test_a_specification_has_no_password() -> None:
-    with pytest.raises(UsageError, match="can't have the password") as refused:
+    with pytest.raises(UsageError, match="must not contain a password") as refused:
         Spec(addresses="redis://ann:secret@db1")
     assert "secret" not in str(refused.value)
 

@@ -179,7 +179,7 @@ def test_the_package_is_that_of_the_present_folder(tmp_path: Path) -> None:
     [
         (["--workload", "bank"], "a driver can play set, queue, counter, lock"),
         (["--workload", "register"], "a driver can play set, queue, counter, lock"),
-        (["--application", "ls"], "give one of them"),
+        (["--application", "ls"], "--driver and --application cannot be combined"),
         (["--env", "simulated"], "do not reach its servers"),
     ],
 )

@@ -51,7 +51,7 @@ def test_a_password_is_given_apart() -> None:
         ({"time_limit": "soon"}, "time_limit soon: expected a duration"),
         ({"time_limit": 1, "time_limit_s": 2}, "time_limit_s is set twice"),
         ({"nodes": "db1:x"}, "nodes: 'db1:x' is not a valid address"),
-        ({"nodes": "db1", "addresses": "db2"}, "give one of them"),
+        ({"nodes": "db1", "addresses": "db2"}, "pass only one of them"),
         ({"options": {"a": True}}, "Expected `str`, got `bool`"),
     ],
 )
@@ -73,7 +73,7 @@ def test_a_database_takes_its_password(tmp_path: Path) -> None:
     program = f"{find_server('redis')} --port {{port}} --requirepass word"
     spec, _ = spec_of({"nodes": 1, "command": program})
     with (
-        pytest.raises(LoginRefused, match="give the password by"),
+        pytest.raises(LoginRefused, match="set the password with"),
         Database(spec, tmp_path / "second"),
     ):
         pass

@@ -357,7 +357,7 @@ def test_a_plan_of_the_library_is_checked_too(tmp_path: Path) -> None:
 
 
 def test_a_plan_and_named_faults_exclude_each_other() -> None:
-    with pytest.raises(UsageError, match="--plan names the faults"):
+    with pytest.raises(UsageError, match="--plan already lists the faults"):
         Spec(plan="plan.json", nemesis="kill")
 
 

@@ -26,7 +26,7 @@ def test_the_plugin_in_a_sample_project(tmp_path: Path, options: list[str]) -> N
         check=False,
     )  # fmt: skip
     assert re.search(r"4 failed, 3 passed.* 1 error", done.stdout), done.stdout + done.stderr
-    assert "--nemesis is given 2 times: name them in one" in done.stdout
+    assert "--nemesis was passed 2 times: pass one list" in done.stdout
     assert "harness takes only keyword arguments, such as target=" in done.stdout
     assert "harness_target: Expected `str`, got `bool` - at `$.options[...]`" in done.stdout
     assert "TestOfUnittest::test_nothing_is_lost - Failed: inval" in done.stdout

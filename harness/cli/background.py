@@ -5,5 +5,8 @@ from __future__ import annotations
 import click
 
 NAME = click.option(
-    "--name", default=None, help="Name of the database.  [default: that of the present folder]"
+    "--name",
+    default=None,
+    metavar="NAME",
+    help="Name of the background database.  [default: the name of the current folder]",
 )

@@ -19,29 +19,52 @@ from harness.results import plan_run
 from harness.spec import parse_counts
 
 
-@click.command(name="bench", cls=Command)
-@click.option(
-    "--servers", default="memorydb,redis,valkey", show_default=True, help="Servers to compare."
+@click.command(
+    name="bench",
+    cls=Command,
+    examples={
+        "Run the full benchmark": "harness bench",
+        "Make a quick comparison": (
+            "harness bench --clients 10 --sizes 100 --keys 10000 --snapshot-mb 0"
+        ),
+    },
 )
 @click.option(
-    "--clients", default="1,10,50,100", show_default=True, help="Numbers of clients, each in turn."
+    "--servers",
+    default="memorydb,redis,valkey",
+    show_default=True,
+    metavar="NAMES",
+    help="Servers to compare.",
 )
 @click.option(
-    "--sizes", default="100,1000", show_default=True, help="Value sizes in bytes, each in turn."
+    "--clients",
+    default="1,10,50,100",
+    show_default=True,
+    metavar="N,…",
+    help="Client counts to measure.",
+)
+@click.option(
+    "--sizes",
+    default="100,1000",
+    show_default=True,
+    metavar="BYTES,…",
+    help="Value sizes to measure.",
 )
 @click.option(
     "--keys",
     type=click.IntRange(min=1),
     default=1_000_000,
     show_default=True,
-    help="Number of keys; fewer if values exceed 100 bytes, so that the total size is the same.",
+    metavar="N",
+    help="Number of keys. It is reduced for values over 100 bytes, to keep the total size the "
+    "same.",
 )
 @click.option(
     "--seconds",
     type=Time(least=0.1),
     default="2s",
     show_default=True,
-    help="Time per point.",
+    help="Duration of each measurement.",
 )
 @click.option(
     "--snapshot-mb",
@@ -49,7 +72,8 @@ from harness.spec import parse_counts
     type=click.IntRange(min=0),
     default=500,
     show_default=True,
-    help="MB of data added to a server before a snapshot under load; 0: no snapshot.",
+    metavar="MB",
+    help="Data to load before measuring a snapshot under load. 0 skips that measurement.",
 )
 @RESULTS
 def command(
@@ -61,12 +85,13 @@ def command(
     spike_mb: int,
     results_dir: Path,
 ) -> int:
-    """Compare the reference MemoryDB with Redis, Valkey and the MemoryDB paper.
+    """Benchmark the reference MemoryDB against Redis and Valkey.
 
-    Measures rates and latencies on this machine, by default for about seven minutes, with 4 GB of
-    memory and of disk. Prints each measurement, and whether the relations between them are those of
-    section 6 of the paper ("Amazon MemoryDB: A Fast and Durable Memory-First Cloud Database",
-    SIGMOD 2024); bench.html has both. If a measurement fails, the page has those before it.
+    Measures throughput and latency on this machine. With the defaults, this takes about seven
+    minutes and needs 4 GB each of memory and disk space. Prints each measurement, and whether the
+    servers compare as they do in section 6 of "Amazon MemoryDB: A Fast and Durable Memory-First
+    Cloud Database" (SIGMOD 2024). The same results are written to bench.html. If a measurement
+    fails, the page still has the earlier ones.
     """
     plan = Plan(
         servers=choose(servers),

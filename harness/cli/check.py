@@ -44,103 +44,124 @@ if TYPE_CHECKING:
     cls=Command,
     refused=dict.fromkeys(
         SYSTEM_OPTIONS,
-        "`harness check` reads stored histories and contacts no system: record one with "
-        "`harness run`, and pass its folder, such as results/latest",
+        "`harness check` reads stored histories and does not contact a database: record a history "
+        "with `harness run` and pass the run folder, such as results/latest",
     ),
+    groups={
+        "Common options": "--model --explain --report --merge",
+        "Reading files": "--format --field --operation --outcome --independent --initial "
+        "--initial-per-key --nil-is-a-value --differed",
+        "Limits": "--seconds --memory",
+        "Output": "--verbose --json --csv --junit",
+    },
+    examples={
+        "Check the most recent run again": "harness check results/latest",
+        "Check a Jepsen history for linearizability, and explain a violation": (
+            "harness check --model cas-register --explain history.edn"
+        ),
+        "Find out which consistency models a log of operations satisfies": (
+            "harness check --model all operations.csv"
+        ),
+    },
 )
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option(
     "--model",
     default=None,
     shell_complete=registered("harness.models", ALL, *LEVELS, *MODELS, *convergence.MODELS),
-    help="Check linearizability against this model, transactions against this isolation level, or "
-    "operations against this model of consistency, see `harness list`; or `all` that fit the "
-    "history.  [default: all claims of the run that the file belongs to]",
+    metavar="NAME",
+    help="Data type, isolation level or consistency model to check against. A data type, such as "
+    "register, is checked for linearizability. `all` tries every model that fits the history; see "
+    "`harness list models`.  [default: the checks of the run that recorded the file]",
 )
 @click.option(
     "--independent/--no-independent",
     default=None,
-    help="Whether values are [key, value], with keys that are checked separately.  [default: "
-    "detected; an error if ambiguous]",
+    help="Treat values as [key, value] pairs and check each key separately.  [default: detected; "
+    "an error if ambiguous]",
 )
 @click.option(
     "--format",
     "format_name",
     type=click.Choice(list(FORMATS)),
     default=None,
-    help="Format of the files.  [default: detected from their text and suffix]",
+    help="Format of the files.  [default: detected from the content and suffix]",
 )
 @mapping_options
 @click.option(
     "--merge",
     is_flag=True,
-    help="Check all FILES as one history, such as one log for each client. Their times must come "
-    "from one clock.",
+    help="Check all FILES as one history. Use this for one log per client. All timestamps must "
+    "come from the same clock.",
 )
 @click.option(
     "--initial",
     metavar="VALUE",
     default=None,
-    help="First value of every object, as JSON, else as text.  [default: that of the model]",
+    help="Initial value of every object, parsed as JSON if possible, otherwise a string.  "
+    "[default: the model's initial value]",
 )
 @click.option(
     "--initial-per-key",
     metavar="JSON|FILE",
     default=None,
     callback=lambda _context, _option, text: None if text is None else read_per_key(text),
-    help='First values of some keys, as a JSON object such as {"x": 10, "y": 20}, or a file that '
-    "contains one. Other keys begin with --initial.",
+    help='Initial values of individual keys, as a JSON object such as {"x": 10, "y": 20} or a '
+    "file that contains one. Other keys start with --initial.",
 )
 @click.option(
     "--nil-is-a-value",
     is_flag=True,
-    help="In EDN and JSON, a read of nil observed nil.  [default: such a read is ignored]",
+    help="In EDN and JSON files, treat a read that returned nil as having observed nil.  "
+    "[default: ignore such reads]",
 )
 @click.option(
     "--differed",
     type=click.Choice(["observe", "ignore"]),
     default="ignore",
     show_default=True,
-    help="Whether a cas that failed without an error observed another value, or is ignored.",
+    help="How to treat a compare-and-set that failed without an error. `observe`: it proves that "
+    "the value differed from the expected one. `ignore`: it proves nothing.",
 )
 @click.option(
     "--seconds",
     type=Time(least=0.001),
     default=None,
-    help="With --model: time budget for each FILE.  [default: a number of configurations; "
-    "30 for all models]",
+    help="Time budget for checking each file. Requires --model.  [default: a limit on the number "
+    "of states searched; 30s with --model all]",
 )
 @click.option(
     "--memory",
     "memory_mb",
     type=click.IntRange(min=1),
     default=None,
-    help="With --model: memory budget for each FILE in MB, by which the process may grow.  "
-    "[default: 1024 for configurations]",
+    metavar="MB",
+    help="Additional memory that checking each file may use. Requires --model.  [default: 1024 "
+    "for the states searched]",
 )
 @click.option(
     "--explain",
     is_flag=True,
-    help="With --model: for an invalid FILE, also print a minimal counterexample.",
+    help="Print a minimal counterexample for each invalid file. Requires --model.",
 )
 @click.option(
     "--report",
     "report",
     type=click.Path(path_type=Path, dir_okay=False),
     default=None,
-    help="Write an HTML page with the verdicts and counterexamples.",
+    metavar="FILE",
+    help="Write an HTML report. It shows the verdicts and counterexamples.",
 )
 @click.option(
     "--junit",
     type=click.Path(path_type=Path, dir_okay=False),
     default=None,
+    metavar="FILE",
     help="Write the verdicts as JUnit XML.",
 )
+@click.option("--json", "form", flag_value="json", help="Print only JSON, one line per history.")
 @click.option(
-    "--json", "form", flag_value="json", help="Print a line of JSON for each history, nothing else."
-)
-@click.option(
-    "--csv", "form", flag_value="csv", help="Print a line of CSV for each, with a header."
+    "--csv", "form", flag_value="csv", help="Print CSV: a header and one line per history."
 )
 def command(
     files: tuple[Path, ...],
@@ -154,16 +175,16 @@ def command(
     merge: bool,
     **given: Any,
 ) -> int:
-    """Judge histories again and print a line for each FILE.
+    """Check recorded histories, including those of other tools.
 
-    A FILE is a history, the folder of a run, or a folder with histories. With --model it may be a
-    file of another tool, such as Jepsen or Porcupine; see --format. The exit code is that of the
-    worst verdict.
+    Each of FILES is a history file, a run folder, or a folder of histories. With --model, the files
+    can come from another tool, such as Jepsen or Porcupine; see --format. The exit code is that of
+    the worst verdict: 0 valid, 1 invalid, 2 unknown.
     """
     how, options = None, field_options(given)
     found = _found(files, given["format_name"])
     if model is None and (options or merge):
-        raise UsageError("--field, --operation, --outcome and --merge need --model")
+        raise UsageError("--field, --operation, --outcome and --merge require --model")
     if model is not None:
         value = None if initial is None else _value(initial)
         how = Reading(model=model, initial=value, observe_differed=differed == "observe",
@@ -172,7 +193,9 @@ def command(
             first, *others = _parts(found)
             found, how = [first], dataclasses.replace(how, merge=others)
     if report is not None and how is None and len(found) > 1:
-        raise UsageError("--report: without --model it takes one FILE, as each run has a page")
+        raise UsageError(
+            "without --model, --report accepts only one run: each run has its own report"
+        )
     if form == "csv":
         print_csv(None)
     judging = _Judging(how, report, explain=explain, several=len(found) > 1)
@@ -215,7 +238,7 @@ def _parts(found: Sequence[Path]) -> list[Path]:
     """Return the files to merge, each once. Raises `UsageError`."""
     for path in found:
         if path.is_dir():
-            why = "it is a whole run" if is_run(path) else "there is no history in this folder"
+            why = "a run folder cannot be merged" if is_run(path) else "no history in this folder"
             raise UsageError(f"--merge: {path}: {why}")
     return list({path.resolve(): path for path in found}.values())
 
@@ -316,7 +339,7 @@ def _judged_again(path: Path) -> Judged:
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:
-        raise UsageError(f"{path}: there is too little memory") from None
+        raise UsageError(f"{path}: not enough memory to check this run") from None
 
 
 def _value(text: str) -> Any:

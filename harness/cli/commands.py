@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 import click
 
+from harness.cli.help import GroupedHelp, Row
 from harness.cli.stdout import Lasting
 from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
 from harness.inputs import code as users_code
@@ -19,56 +20,36 @@ from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
 # Name -> module of this package, and the first line of its help, equal to that of its docstring.
 COMMANDS: Mapping[str, tuple[str, str]] = {
-    "run": ("run", "Run a workload against a target while faults happen, and judge the history."),
-    "matrix": (
-        "matrix",
-        "Run all combinations of targets, workloads, faults and seeds, and compare them.",
-    ),
-    "up": ("up", "Keep a database running in the background, and print its addresses."),
-    "fault": (
-        "fault",
-        "Disturb a database that runs in the background, until `harness heal`.",
-    ),
-    "heal": (
-        "heal",
-        "End a fault by the NUMBER that `harness fault` printed, or all, and print their effects.",
-    ),
-    "down": ("down", "End a database that runs in the background, and judge what was said to it."),
-    "compare": ("compare", "Print what differs between two runs, or two folders of runs."),
-    "serve": (
-        "serve",
-        "Show all results in a browser: search, compare, follow a run, download.",
-    ),
-    "check": (
-        "check",
-        "Judge histories again and print a line for each FILE.",
-    ),
-    "report": ("report", "Write the report of a RUN again, from its history."),
-    "replay": ("replay", "Repeat a simulated RUN and print the first difference, if there is one."),
-    "shrink": (
-        "shrink",
-        "Leave out all that a simulated RUN does not need to be invalid.",
-    ),
-    "hunt": (
-        "hunt",
-        "Hunt violations of a target, with all that you do not fix drawn, and group them.",
-    ),
-    "selftest": (
-        "selftest",
-        "Hunt the deliberate bugs of a target, and print which were found.",
-    ),
-    "export": (
-        "export",
-        "Print a history as Jepsen, Knossos, Elle and elle-cli read it, or as a table.",
-    ),
-    "list": ("list_", "List targets, environments, workloads, faults, models, isolation levels."),
-    "doctor": ("doctor", "Show which servers and tools this machine has."),
-    "bench": ("bench", "Compare the reference MemoryDB with Redis, Valkey and the MemoryDB paper."),
-    "demo": ("demo", "Run the lost-read example on a real redis-server and on the reference."),
+    "run": ("run", "Run a workload under faults and check the history for violations."),
+    "demo": ("demo", "Show a lost read on Redis, and how MemoryDB prevents it."),
+    "hunt": ("hunt", "Fuzz a target with random workloads, faults and settings."),
+    "check": ("check", "Check recorded histories, including those of other tools."),
+    "list": ("list_", "List the available targets, workloads, faults and models."),
+    "doctor": ("doctor", "Show which servers and tools are available on this machine."),
+    "matrix": ("matrix", "Run every combination of targets, workloads, faults and seeds."),
+    "up": ("up", "Start a database in the background and print its addresses."),
+    "fault": ("fault", "Inject a fault into the background database."),
+    "heal": ("heal", "Heal faults of the background database and print their effects."),
+    "down": ("down", "Stop the background database and check the recorded commands."),
+    "shrink": ("shrink", "Minimize a failing simulated run."),
+    "replay": ("replay", "Repeat a simulated run and verify that it is identical."),
+    "report": ("report", "Regenerate the HTML report of a run from its history."),
+    "compare": ("compare", "Compare the results of two runs or two folders of runs."),
+    "serve": ("serve", "Browse, search and compare results in a web browser."),
+    "export": ("export", "Export a history in Jepsen's EDN or JSON format, or as CSV."),
+    "selftest": ("selftest", "Verify that fuzzing finds the deliberate bugs of a target."),
+    "bench": ("bench", "Benchmark the reference MemoryDB against Redis and Valkey."),
+}
+# The groups of `harness --help`. `harness -h` describes the commands of the first one.
+GROUPS: Mapping[str, str] = {
+    "Common commands": "run demo hunt check list doctor",
+    "Background database": "up fault heal down",
+    "Results": "shrink replay report compare serve export",
+    "Batches and benchmarks": "matrix selftest bench",
 }
 
 
-class Commands(click.Group):
+class Commands(GroupedHelp, click.Group):
     """A group that imports a command to call it, but not to list it."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -98,21 +79,40 @@ class Commands(click.Group):
             ctx.fail(f"no such command {args[0]!r}{meant(args[0], COMMANDS)}")
         return super().resolve_command(ctx, args)
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, args if args or ctx.resilient_parsing else ["-h"])
+
+    def sections(self, ctx: click.Context, *, short: bool) -> dict[str, list[Row]]:
+        commands = {
+            title: [(name, COMMANDS[name][1]) for name in names.split()]
+            for title, names in GROUPS.items()
+        }
+        if not short:
+            return commands | super().sections(ctx, short=False)
+        common, *others = GROUPS
+        rows = [(title, ", ".join(GROUPS[title].split())) for title in others]
+        rows.append(("--help", "Describe all commands and the exit codes."))
+        return {common: commands[common], "More": rows}
 
 
 @click.group(
     cls=Commands,
-    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+    context_settings={"max_content_width": 100},
+    examples={
+        "Watch Redis lose a value that a client has read": "harness demo",
+        "Test the reference MemoryDB under network partitions": (
+            "harness run --target memorydb --nemesis partition"
+        ),
+        "Show the common options of a command": "harness run -h",
+    },
 )
 @click.version_option(package_name="consistency-harness", prog_name="harness")
 def cli() -> None:
     """Test the consistency guarantees of Redis-like databases under faults.
 
-    Exit codes: 0 valid, 1 invalid, 2 unknown, 130 interrupted, 253 system not reached or not
-    started, 254 wrong usage, 255 harness failed.
+    Exit codes: 0 valid (no violation found), 1 invalid (a violation was found), 2 unknown (the run
+    was inconclusive), 130 interrupted, 253 the database could not be started or reached, 254 usage
+    error, 255 the harness itself failed.
     """
     if os.environ.get("NO_COLOR"):  # https://no-color.org
         click.get_current_context().color = False
@@ -125,10 +125,6 @@ def run_command(args: list[str]) -> int:
     try:
         code = cli.main(args=args, prog_name="harness", standalone_mode=False)
         return code if isinstance(code, int) else 0
-    except click.exceptions.NoArgsIsHelpError as e:
-        for line in e.format_message().splitlines():
-            echo(line)
-        return 0
     except click.UsageError as e:
         where = f" (see `{e.ctx.command_path} --help`)" if e.ctx is not None else ""
         return _failed(USAGE, " ".join(e.format_message().split()) + where)
@@ -145,7 +141,7 @@ def run_command(args: list[str]) -> int:
     except SystemExit as e:  # click exits after shell completion, and after a broken pipe
         if os.environ.get("_HARNESS_COMPLETE") and isinstance(e.code, int):
             return e.code
-        return _failed(CRASH, "nobody reads what it writes")
+        return _failed(CRASH, "cannot write the output: broken pipe")
     except Exception as e:
         if (theirs := users_code.place(e)) is not None:
             return _failed(USAGE, theirs)

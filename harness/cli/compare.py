@@ -13,15 +13,24 @@ from harness.report.overview import Test, differences, tests
 from harness.results.listing import entries
 
 
-@click.command(name="compare", cls=Command)
+@click.command(
+    name="compare",
+    cls=Command,
+    examples={
+        "Compare two matrices, such as before and after an upgrade": (
+            "harness compare results/matrix/BEFORE results/matrix/AFTER"
+        ),
+        "Compare two tests": "harness compare results/redis-set-kill results/valkey-set-kill",
+    },
+)
 @click.argument("before", type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.argument("after", type=click.Path(path_type=Path, exists=True, file_okay=False))
 def command(before: Path, after: Path) -> int:
-    """Print what differs between two runs, or two folders of runs.
+    """Compare the results of two runs or two folders of runs.
 
-    BEFORE and AFTER are folders below `results`: of a run, of a test, of a matrix. Tests are
-    compared by name, with the medians of their runs. Exits with 1 if a verdict became worse or
-    is missing.
+    BEFORE and AFTER are folders under `results`, each of a run, a test or a matrix. Tests are
+    matched by name, and their measurements are compared by the median over their runs. The exit
+    code is 1 if a verdict got worse or is missing, or if a new test is not valid.
     """
     old, new = ({test.name: test for test in _tests(path)} for path in (before, after))
     if len(old) == len(new) == 1:  # two runs may be of tests with different names
@@ -34,12 +43,12 @@ def command(before: Path, after: Path) -> int:
             continue
         changed, became_worse = differences(old[name], new[name])
         worse |= became_worse
-        echo(f"{name}: {'; '.join(changed) or 'the same verdicts'}")
+        echo(f"{name}: {'; '.join(changed) or 'same verdicts'}")
     return int(worse)
 
 
 def _tests(path: Path) -> list[Test]:
     found = tests(entries(path.resolve()))
     if not found:
-        raise UsageError(f"{path} contains no run")
+        raise UsageError(f"{path} contains no runs")
     return found

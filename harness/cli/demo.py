@@ -11,13 +11,22 @@ from harness.cli.text import RESULTS
 from harness.demo import run
 
 
-@click.command(name="demo", cls=Command)
-@click.option("--binary", default=None, help="The redis-server to run.")
+@click.command(
+    name="demo",
+    cls=Command,
+    examples={
+        "Run the demonstration": "harness demo",
+        "Use a specific Redis build": "harness demo --binary /opt/redis/bin/redis-server",
+    },
+)
+@click.option(
+    "--binary", default=None, metavar="PATH", help="The redis-server executable to start."
+)
 @RESULTS
 def command(binary: str | None, results_dir: Path) -> int:
-    """Run the lost-read example on a real redis-server and on the reference.
+    """Show a lost read on Redis, and how MemoryDB prevents it.
 
-    On Redis a client reads a value that a failover then loses; on the reference MemoryDB, reads
-    return durable values only.
+    Runs the same scenario on a real redis-server and on the reference MemoryDB. On Redis, a client
+    reads a value that a failover then loses. On MemoryDB, reads return only durable values.
     """
     return run(results_dir, binary)

@@ -43,7 +43,7 @@ def examine() -> Iterator[Finding]:
     yield from _servers()
     uvloop = importlib.util.find_spec("uvloop") is not None
     yield Finding(
-        "uvloop", uvloop, "" if uvloop else "the harness' own servers run on asyncio's loop"
+        "uvloop", uvloop, "" if uvloop else "the built-in servers use asyncio's default event loop"
     )
     yield _tool("C++ compiler", ("c++", "--version"))
     yield from environments()
@@ -103,7 +103,7 @@ def _chromium() -> Finding:
     for name in ("chromium", "chromium-browser", "google-chrome"):
         if shutil.which(name):
             return _tool("Chromium", (name, "--version"))
-    return Finding("Chromium", False, "not on PATH (only the report's own tests need it)")
+    return Finding("Chromium", False, "not on PATH (needed only for this project's browser tests)")
 
 
 def _memory() -> str:
@@ -116,7 +116,7 @@ def _memory() -> str:
 
 def environments() -> Iterator[Finding]:
     """Yield for each environment whether it works here, or what is missing, and the remedy."""
-    yield Finding("--env local", True, "needs nothing else")
+    yield Finding("--env local", True, "always available")
     for name, check in (("netns", _netns), ("docker", _docker), ("ssh", _ssh)):
         try:
             yield Finding(f"--env {name}", True, check())
@@ -126,14 +126,14 @@ def environments() -> Iterator[Finding]:
 
 def _netns() -> str:
     if sys.platform != "linux":
-        raise UsageError("it needs Linux: give --env local")
+        raise UsageError("requires Linux: use --env local")
     if os.geteuid() != 0:
-        raise UsageError("it creates network namespaces: run the harness as root")
+        raise UsageError("creating network namespaces requires root: run the harness as root")
     require("nft", "nsenter", "ip", "tc")
     made, said = _run(("unshare", "--net", "true"))
     if not made:
-        raise UsageError(f"namespaces can't be created ({said}): run outside of a container")
-    return "namespaces can be created"
+        raise UsageError(f"cannot create network namespaces ({said}): run outside a container")
+    return "network namespaces can be created"
 
 
 def _docker() -> str:
@@ -149,7 +149,7 @@ def _ssh() -> str:
 
     found, said = _run(("ssh-add", "-l"))
     agent = said.count("\n") + 1 if found else 0
-    return f"keys in the agent: {agent}; {HOW}"
+    return f"keys in ssh-agent: {agent}; {HOW}"
 
 
 def clean() -> list[str]:
@@ -168,17 +168,26 @@ def clean() -> list[str]:
         for run in abandoned(client):
             said.append(f"removed {remove(client, run)} containers and networks of run {run}")
     except UsageError as e:
-        said.append(f"containers were not looked for: {e}")
+        said.append(f"could not check for leftover containers: {e}")
     return said
 
 
-@click.command(name="doctor", cls=Command)
-@click.option("--clean", "cleans", is_flag=True, help="Take back what killed runs have left.")
+@click.command(
+    name="doctor",
+    cls=Command,
+    examples={
+        "Show what is available": "harness doctor",
+        "Remove leftover containers and network namespaces, and undo leftover faults": (
+            "harness doctor --clean"
+        ),
+    },
+)
+@click.option("--clean", "cleans", is_flag=True, help="Clean up after killed runs.")
 @place_options(lambda option: option.looked_at)
 def command(cleans: bool, **given: Any) -> int:
-    """Show which servers and tools this machine has."""
+    """Show which servers and tools are available on this machine."""
     if cleans:
-        for line in clean() or ["nothing was left"]:
+        for line in clean() or ["nothing to clean up"]:
             echo(line)
         return 0
     place = Place(**given)

@@ -8,21 +8,38 @@ import click
 
 from harness.cli.background import NAME
 from harness.cli.outputs import Outputs, output_options
-from harness.cli.parameters import Command
+from harness.cli.parameters import OUTPUT_GROUPS, Command
 from harness.cli.text import LiveLine
 from harness.results import find_run
 from harness.testing.background import end
 from harness.testing.kept import found
 
 
-@click.command(name="down", cls=Command)
+@click.command(
+    name="down",
+    cls=Command,
+    groups={
+        "Common options": "--name --junit --json",
+        **OUTPUT_GROUPS,
+    },
+    examples={
+        "Stop the database and print the verdict": "harness down",
+        "Stop a named database and write the verdict for CI": (
+            "harness down --name shop --junit harness.xml"
+        ),
+    },
+)
 @NAME
 @output_options
 def command(name: str | None, outputs: Outputs) -> int:
-    """End a database that runs in the background, and judge what was said to it."""
+    """Stop the background database and check the recorded commands.
+
+    The database is the one that `harness up` started. The exit code is 0 if the recorded history is
+    valid, 1 if it is invalid, and 2 if the verdict is unknown.
+    """
     entry = found(name)
     begun = outputs.begin(entry.name)
     with LiveLine(quiet=outputs.form != "text") as line:
-        line(f"stopping {entry.name}, and judging what was said to it")
+        line(f"stopping {entry.name} and checking the recorded commands")
         run = find_run(Path(end(entry).run))
     return outputs.add(begun, run.read_results(), run).code

@@ -23,18 +23,42 @@ from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
 
 
-@click.command(name="export", cls=Command)
+@click.command(
+    name="export",
+    cls=Command,
+    groups={
+        "Common options": "--format --keys",
+        "Reading files": "--field --operation --outcome",
+    },
+    examples={
+        "Export the most recent run for Knossos or Elle": (
+            "harness export results/latest > history.edn"
+        ),
+        "Export it for a spreadsheet": "harness export results/latest --format csv > history.csv",
+    },
+)
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--format", "name", type=click.Choice(["edn", "json", "csv"]), default="edn",
-              show_default=True, help="Jepsen's EDN or JSON, or a table.")  # fmt: skip
-@click.option("--keys", type=click.Path(path_type=Path, file_okay=False), default=None,
-              help="Write a file for each key into this folder, as Knossos and elle-cli check one "
-              "object at a time.")  # fmt: skip
+@click.option(
+    "--format",
+    "name",
+    type=click.Choice(["edn", "json", "csv"]),
+    default="edn",
+    show_default=True,
+    help="Output format.",
+)
+@click.option(
+    "--keys",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=None,
+    metavar="FOLDER",
+    help="Write one file per key into FOLDER. Knossos and elle-cli check one object at a time.",
+)
 @mapping_options
 def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
-    """Print a history as Jepsen, Knossos, Elle and elle-cli read it, or as a table.
+    """Export a history in Jepsen's EDN or JSON format, or as CSV.
 
-    FILE is a history in any format that `harness check` reads, or the folder of a run.
+    FILE is a run folder, or a history in any format that `harness check` reads. The output goes to
+    standard output; Jepsen, Knossos, Elle and elle-cli can read it.
     """
     try:
         with LiveLine() as live:
@@ -50,7 +74,7 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
             for line in _lines(events, name, keyed):
                 printing.echo_data(line)
         elif not keyed:
-            raise UsageError(f"--keys: the values of {file} are not [key, value]")
+            raise UsageError(f"--keys: the values of {file} are not [key, value] pairs")
         else:
             _write_each(keys, by_key(events), name)
     except HistoryError as e:
@@ -74,7 +98,7 @@ def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, 
         others -= {id(op) for p in kept for op in (p.invoke, p.done)}
         history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
         left_out = len(recorded.pairs) - len(kept)
-        layout.warnings.append(f"{left_out} operations that replicas answered are left out")
+        layout.warnings.append(f"omitted {left_out} operations that were served by replicas")
     return history, keyed, layout
 
 
@@ -96,4 +120,4 @@ def _write_each(folder: Path, events: dict[str, list[Shaped]], name: str) -> Non
             path = folder / f"{quote(key, safe='')[:200]}.{name}"
             path.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
     except OSError as e:
-        raise UsageError(f"--keys: can't write into {folder}: {e.strerror}") from e
+        raise UsageError(f"--keys: cannot write to {folder}: {e.strerror}") from e

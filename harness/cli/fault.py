@@ -14,29 +14,47 @@ from harness.testing.background import ask
 from harness.testing.kept import found
 
 
-@click.command(name="fault", cls=Command)
+@click.command(
+    name="fault",
+    cls=Command,
+    examples={
+        "Kill the primary": "harness fault kill primary",
+        "Delay a replica's network traffic for five seconds": (
+            "harness fault slow replica delay_ms=200 --for 5s"
+        ),
+    },
+)
 @click.argument("words", nargs=-1, required=True, metavar="FAULT [NODE] [ARGUMENT=VALUE]…",
                 shell_complete=registered("harness.faults"))  # fmt: skip
 @click.option(
-    "--for", "for_s", default=None, metavar="TIME", help="Heal it after a time, as in 5s."
+    "--for",
+    "for_s",
+    default=None,
+    metavar="TIME",
+    help="Heal the fault automatically after this time, such as 5s.",
 )
 @NAME
-@click.option("--json", "as_json", is_flag=True, help="Print a line of JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
 def command(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: bool) -> int:
-    """Disturb a database that runs in the background, until `harness heal`.
+    """Inject a fault into the background database.
 
-    NODE is `primary`, `replica` or the name of a node, as in `harness fault kill primary`. See
-    docs/faults.md for the faults and their arguments; those that are left out are drawn.
+    The database is the one that `harness up` started. The fault lasts until you run `harness heal`,
+    unless you pass --for. NODE is `primary`, `replica` or the name of a node. Arguments that you
+    omit are chosen at random. See `harness list faults` for the faults, and docs/faults.md for
+    their arguments.
     """
     named = [word for word in words if "=" not in word]
     given = dict(word.split("=", 1) for word in words if "=" in word)
     if given.keys() & {"fault", "for"}:
-        raise UsageError("give the fault as a word, and its time by --for")
+        raise UsageError(
+            "fault= and for= are not fault arguments: pass the fault's name first and its duration "
+            "with --for, such as `harness fault pause primary --for 5s`"
+        )
     asked = {"fault": " ".join(named), **given} | ({} if for_s is None else {"for": for_s})
     begun = ask(found(name), "POST", "/faults", asked)
     if as_json:
         echo_json(begun)
         return 0
-    ends = "" if for_s is None else f"; it is healed after {begun['for_s']:g} s"
+    ends = "" if for_s is None else f"; will be healed after {begun['for_s']:g} s"
     echo(f"{begun['number']}  {begun['fault']}: {did(begun['fault'], begun['did'])}{ends}")
     return 0

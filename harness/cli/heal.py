@@ -12,22 +12,30 @@ from harness.testing.background import ask
 from harness.testing.kept import found
 
 
-@click.command(name="heal", cls=Command)
+@click.command(
+    name="heal",
+    cls=Command,
+    examples={
+        "Heal all faults": "harness heal",
+        "Heal only fault number 2": "harness heal 2",
+    },
+)
 @click.argument("number", type=int, required=False)
 @NAME
-@click.option("--json", "as_json", is_flag=True, help="Print a line of JSON for each fault.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per fault.")
 def command(number: int | None, name: str | None, as_json: bool) -> int:
-    """End a fault by the NUMBER that `harness fault` printed, or all, and print their effects.
+    """Heal faults of the background database and print their effects.
 
-    It returns when all nodes are back.
+    NUMBER is the number that `harness fault` printed. Without it, all active faults are healed. The
+    command returns when all nodes are running again.
     """
     healed = ask(found(name), "DELETE", "/faults" if number is None else f"/faults/{number}")
     for each in healed:
         if as_json:
             echo_json(each)
             continue
-        effect = measured(each["effect"]) or "it had an effect"
-        effect = effect if each["effective"] else "it had no effect"
+        effect = measured(each["effect"]) or "the fault had an effect"
+        effect = effect if each["effective"] else "the fault had no effect"
         echo(f"{each['number']}  {each['fault']} healed: {effect}")
     if not healed and not as_json:
         echo("no fault is active")

@@ -15,6 +15,7 @@ import msgspec
 from click.core import ParameterSource
 
 from harness.cli.parameters import SCHEDULER, Command, Time
+from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine, shown
@@ -40,25 +41,53 @@ OWN = frozenset(
 )  # fmt: skip
 RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir"})
 SIMULATED: Final = "simulated"
+# Defaults for the help, of the options of `harness run` that a hunt never chooses at random.
+DEFAULTS = {
+    "target": "redis",
+    "environment": "simulated if possible, otherwise as in `harness run`",
+}
 
 
-@click.command(name="hunt", cls=Command)
-@click.option("--runs", type=click.IntRange(min=1), help="How many runs to make.")
+@click.command(
+    name="hunt",
+    cls=Command,
+    groups={
+        "Common options": "--target --for --runs --until-invalid --workload --nemesis --resume",
+        "Fuzzing": "--seed --no-shrink --at-once --scheduler",
+        "Each run": "--time-limit --nodes --application",
+        **{title: flags for title, flags in RUN_GROUPS.items() if title != "Common options"},
+    },
+    examples={
+        "Fuzz the reference MemoryDB in the simulator": "harness hunt --target memorydb --for 5min",
+        "Stop as soon as a deliberate bug is found": (
+            "harness hunt --target memorydb --bug reply-before-commit --until-invalid"
+        ),
+        "Continue the latest hunt after an interruption": "harness hunt --resume",
+    },
+)
+@click.option("--runs", type=click.IntRange(min=1), metavar="N", help="Stop after N runs.")
 @click.option(
     "--for",
     "for_s",
     type=Time(least=0.1),
-    help="How long to hunt: CPU time of simulated runs, else time.  [default: 10min, if --runs is "
-    "not given]",
+    help="Stop after this much time. For simulated runs this is CPU time, otherwise wall-clock "
+    "time.  [default: 10min; unlimited with --runs]",
 )
-@click.option("--until-invalid", is_flag=True, help="End with the first failure.")
-@click.option("--no-shrink", is_flag=True, help="Keep the first run of each group as it is.")
-@click.option("--seed", type=int, help="Seed of the hunt.  [default: random]")
+@click.option("--until-invalid", is_flag=True, help="Stop at the first failure.")
+@click.option(
+    "--no-shrink", is_flag=True, help="Do not minimize the first failing run of each group."
+)
+@click.option(
+    "--seed",
+    type=int,
+    metavar="N",
+    help="Seed from which all runs are generated.  [default: random]",
+)
 @click.option(
     "--at-once",
     type=click.IntRange(min=1),
-    help="How many runs at a time.  [default: one for each processor; 1 for servers that already "
-    "run]",
+    metavar="N",
+    help="Number of runs in parallel.  [default: one per CPU; 1 for existing servers]",
 )
 @SCHEDULER
 @click.option(
@@ -66,7 +95,7 @@ SIMULATED: Final = "simulated"
     is_flag=False,
     flag_value="",
     metavar="[FOLDER]",
-    help="Go on with a hunt: the newest one, or that in a folder. Another budget may be given.",
+    help="Continue the latest hunt, or the hunt in FOLDER. You can pass a new --for or --runs.",
 )
 @RESULTS
 def command(
@@ -80,10 +109,15 @@ def command(
     results_dir: Path,
     **given: Any,
 ) -> int:
-    """Hunt violations of a target, with all that you do not fix drawn, and group them.
+    """Fuzz a target with random workloads, faults and settings.
 
-    The options from --target on are those of `harness run`, and fix something for all runs. The
-    exit code is 0 if nothing was found, 1 if something was, and 2 if no run could be judged.
+    A hunt executes many runs and groups their failures by the kind of violation. It minimizes the
+    first simulated failure of each group and writes a regression test. An option that `harness run`
+    also has, such as --workload, applies to every run; the workload, faults and settings that you
+    omit are chosen at random.
+
+    The exit code is 0 if no violation was found, 1 if one was found, and 2 if every run was
+    inconclusive.
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:
@@ -117,12 +151,12 @@ def _hunt(found: Found, folder: Path, who: Workers) -> Found:
         write_page(found, folder)
         return found
     except OSError as e:
-        raise UsageError(f"can't write to {folder}: {e.strerror}; give another --results") from e
+        raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
     except KeyboardInterrupt as e:
         with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
             write_page(begun(folder), folder)
         again = f"harness hunt --resume {shlex.quote(shown(folder))}"
-        raise Interrupted(f"interrupted; go on with: {again}") from e
+        raise Interrupted(f"interrupted; to continue, run: {again}") from e
 
 
 def _asked(*, seed: int | None, concurrency: str, **given: Any) -> Asked:
@@ -182,10 +216,10 @@ def _unfinished(given: str, results: Path) -> tuple[Path, Found]:
     for option in context.command.params:
         typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
         if typed and option.name not in RESUMING:
-            raise UsageError(f"--resume goes on as it began: leave out {option.opts[0]}")
+            raise UsageError(f"--resume reuses the original options: remove {option.opts[0]}")
     hunts = sorted((results / "hunt").glob(f"*/{FILE}"))
     if not given and not hunts:
-        raise UsageError(f"--resume: no hunt has begun in {results / 'hunt'}")
+        raise UsageError(f"--resume: no hunt found in {results / 'hunt'}")
     folder = (Path(given) if given else hunts[-1].parent).resolve()
     return folder, begun(folder)
 
@@ -197,13 +231,13 @@ class _Told:
         self._line = line
 
     def goes_on(self, found: Found, shrinking: int) -> None:
-        smaller = f"; shrinking {shrinking}" if shrinking else ""
+        smaller = f"; minimizing {counted(shrinking, 'failure')}" if shrinking else ""
         self._line(f"{_counted(found)}{smaller}")
 
     def grouped(self, group: Group, report: Path) -> None:
         self._line("")
         if group.shrunk:
-            echo(f"smaller  {shown(report)}")
+            echo(f"minimal  {shown(report)}")
         else:
             echo(Styled("found", "red", bold=True), f"    {group.what}: {group.headline}")
 
@@ -211,12 +245,12 @@ class _Told:
 def _counted(found: Found) -> str:
     verdicts = ", ".join(f"{count} {word}" for word, count in found.verdicts.items() if count)
     runs = "1 run" if found.runs == 1 else f"{found.runs} runs"
-    return f"{runs} in {found.spent_s:.0f} s: {verdicts or 'none has ended'}"
+    return f"{runs} in {found.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
 
 
 def _print(found: Found, folder: Path) -> None:
     """Print a table of the groups."""
-    rows = [("runs", "what is violated", "first again by")]
+    rows = [("runs", "violation", "command to reproduce")]
     rows += [(str(group.times), group.what, group.command) for group in found.groups]
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
     if found.groups:
@@ -227,10 +261,10 @@ def _print(found: Found, folder: Path) -> None:
     echo(_counted(found))
     if found.crashed:
         runs = counted(found.crashed, "run")
-        echo(f"crashed     a process ended by itself in {runs}: {shown(folder / CRASHED)}")
+        echo(f"crashed     a process exited unexpectedly in {runs}: {shown(folder / CRASHED)}")
     if found.error:
         echo(f"last error  {found.error}")
-    echo(f"all of it   {shown(folder / PAGE)}")
+    echo(f"report      {shown(folder / PAGE)}")
 
 
 def _drawn_otherwise(option: click.Parameter) -> click.Parameter:
@@ -239,6 +273,8 @@ def _drawn_otherwise(option: click.Parameter) -> click.Parameter:
     if isinstance(option, click.Option):
         option.show_default = False
         option.help = (option.help or "").partition("  [default")[0]
+        if option.name in DEFAULTS:
+            option.help += f"  [default: {DEFAULTS[option.name]}]"
     return option
 
 

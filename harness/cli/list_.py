@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,6 +13,7 @@ import click
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
+from harness.cli.help import Row, columns
 from harness.cli.parameters import Command
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
@@ -26,47 +28,96 @@ from harness.targets import Target, TargetOptions, bugs_of
 NODES = 5
 ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, NODES + 1))
 Located = tuple[Target, Environment]
+Places = tuple[dict[str, list[Located]], dict[str, str]]
+UNAVAILABLE = "not available on this machine"
+KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
 
 
-@click.command(name="list", cls=Command)
-def command() -> int:
-    """List targets, environments, workloads, faults, models, isolation levels."""
-    for line in listing():
-        echo(line)
+@click.command(
+    name="list",
+    cls=Command,
+    examples={
+        "List the faults that --nemesis accepts": "harness list faults",
+        "Show where each target can run": "harness list targets --verbose",
+    },
+)
+@click.argument("kind", type=click.Choice(KINDS), required=False, metavar="[KIND]")
+@click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    help="Also show where each target and fault is available.  [default: on without KIND]",
+)
+def command(kind: str | None, verbose: bool) -> int:
+    """List the available targets, workloads, faults and models.
+
+    KIND is targets, bugs, environments, workloads, models or faults. Without KIND, everything is
+    listed; if that output is piped, each entry stays on one line.
+    """
+    width = shutil.get_terminal_size().columns - 1
+    wraps = kind is not None or sys.stdout.isatty()
+    found = places() if kind is None or (verbose and kind in ("targets", "faults")) else None
+    for each in KINDS if kind is None else (kind,):
+        for title, rows in sections(each, found):
+            echo(Styled(title, bold=True))
+            whole = (f"  {name:18} {text}".rstrip() for name, text in rows)
+            for line in columns(rows, width) if wraps else whole:
+                echo(line)
     return 0
 
 
-def listing() -> Iterator[str | Styled]:
-    """Yield a line for each registered class, and group titles."""
-    found, missing = places()
-    yield Styled("targets (--target), each with its environments", bold=True)
-    for name in names("harness.targets"):
-        environments = ", ".join(env.name for _, env in found.get(name, ()))
-        text = environments or f"not here: {missing[name]}"
-        yield f"  {name:18} {about('targets', name)} ({text})"
-    yield Styled("bugs (--bug) of targets of ours", bold=True)
-    for name in names("harness.targets"):
-        for bug, text in bugs_of(name).items():
-            yield f"  {bug:30} {name}: {first_sentence(text)}"
-    for group, option in (("environments", "--env"), ("workloads", "--workload"),
-                          ("models", "check --model")):  # fmt: skip
-        yield Styled(f"{group} ({option})", bold=True)
-        for name in names(f"harness.{group}"):
-            options = ", ".join(options_of(name)) if group == "environments" else ""
-            yield f"  {name:18} {about(group, name)}{options and f' ({options})'}"
-    yield Styled("isolation levels (check --model)", bold=True)
-    for name, level in LEVELS.items():
-        yield f"  {name:33} {first_sentence(level.promises)}"
-    yield Styled("models of consistency (check --model)", bold=True)
-    for name in MODELS:
-        yield f"  {name}"
-    yield Styled("eventually consistent sets and counters (check --model)", bold=True)
-    for name, model in convergence.MODELS.items():
-        yield f"  {name:18} {model.about}"
-    yield Styled("faults (--nemesis), each with its targets and environments", bold=True)
-    for fault in catalogue.every():
-        where = in_words(available(fault, found))
-        yield f"  {fault.name:18} {first_sentence(type(fault).__doc__)} ({where or 'not here'})"
+def sections(kind: str, located: Places | None) -> Iterator[tuple[str, list[Row]]]:
+    """Yield the titles and entries of one of `KINDS`. With `located`, targets and faults say where
+    they are available."""
+    if kind == "targets":
+        rows = [(name, about(kind, name)) for name in names("harness.targets")]
+        if located is not None:
+            rows = [(name, f"{text} ({_runs_in(name, *located)})") for name, text in rows]
+        yield "targets (--target)" + (", with their environments" if located else ""), rows
+    elif kind == "bugs":
+        rows = [
+            (bug, f"{name}: {first_sentence(text)}")
+            for name in names("harness.targets")
+            for bug, text in bugs_of(name).items()
+        ]
+        yield "deliberate bugs of the built-in targets (--bug)", rows
+    elif kind == "environments":
+        rows = []
+        for name in names("harness.environments"):
+            options = ", ".join(options_of(name))
+            rows.append((name, about(kind, name) + (options and f" ({options})")))
+        yield "environments (--env)", rows
+    elif kind == "workloads":
+        yield "workloads (--workload)", [(n, about(kind, n)) for n in names("harness.workloads")]
+    elif kind == "models":
+        yield from _models()
+    else:
+        rows = []
+        for fault in sorted(catalogue.every(), key=lambda each: each.name):
+            text = first_sentence(type(fault).__doc__)
+            if located is not None:
+                text += f" ({in_words(available(fault, located[0])) or UNAVAILABLE})"
+            rows.append((fault.name, text))
+        where = ", with the targets and environments that support them" if located else ""
+        yield f"faults (--nemesis){where}", rows
+
+
+def _runs_in(target: str, found: Mapping[str, list[Located]], missing: Mapping[str, str]) -> str:
+    environments = ", ".join(env.name for _, env in found.get(target, ()))
+    return environments or f"{UNAVAILABLE}: {missing[target]}"
+
+
+def _models() -> Iterator[tuple[str, list[Row]]]:
+    kinds = {
+        "data types": [(name, about("models", name)) for name in names("harness.models")],
+        "isolation levels": [(n, first_sentence(level.promises)) for n, level in LEVELS.items()],
+        "consistency models": [(name, "") for name in MODELS],
+        "eventually consistent sets and counters": [
+            (name, model.about) for name, model in convergence.MODELS.items()
+        ],
+    }
+    for title, rows in kinds.items():
+        yield f"{title} (check --model)", rows
 
 
 def about(group: str, name: str) -> str:
@@ -87,7 +138,7 @@ def first_sentence(text: str | None) -> str:
     return " ".join((text or "").split()).split(". ")[0].rstrip(".")
 
 
-def places() -> tuple[dict[str, list[Located]], dict[str, str]]:
+def places() -> Places:
     """Return each target with the environments that it can run in, and why others can't run
     here. Nothing is started."""
     found: dict[str, list[Located]] = {}

@@ -36,11 +36,11 @@ def mapping_options(command: _Command) -> _Command:
     """Add --field, --operation and --outcome to a command; `field_options` collects them."""
     for flag, name, metavar, about in (
         ("--outcome", "outcomes", "WORD=OUTCOME",
-         "Read a status or event type of the file as ok, fail, info or invoke, such as 200=ok."),
+         "Map a status or event type in the file to ok, fail, info or invoke, such as 200=ok."),
         ("--operation", "operations", "WORD=OPERATION",
-         "Read an operation of the file as one of the model, such as fetch=read."),
+         "Map an operation name in the file to an operation of the model, such as fetch=read."),
         ("--field", "fields", "NAME=ROLE",
-         f"Give a column or field of the file a role, such as account=key. Roles: {_ROLES}."),
+         f"Assign a role to a column or field of the file, such as account=key. Roles: {_ROLES}."),
     ):  # fmt: skip
         add = click.option(flag, name, metavar=metavar, multiple=True, callback=_pairs,
                            help=f"{about} Can be repeated.")  # fmt: skip

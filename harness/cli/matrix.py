@@ -16,7 +16,7 @@ from harness.cli.completion import registered, registered_list
 from harness.cli.matrix_cells import Elsewhere, Here, RunsCells
 from harness.cli.matrix_state import Matrix, Progress, read_matrix, unfinished
 from harness.cli.outputs import Outputs, output_options
-from harness.cli.parameters import SCHEDULER, Command
+from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
 from harness.cli.text import RESULTS, shown
 from harness.errors import Interrupted, UsageError
@@ -39,10 +39,25 @@ OWN = frozenset(
     cls=Command,
     context_settings={"ignore_unknown_options": False},
     refused={
-        flag: f"it is an option of each run, so pass it after --: harness matrix -- {flag} …"
-        for option in run_options.params
+        flag: f"options of `harness run` go after --: harness matrix -- {flag} …"
+        for group in run_options.grouped_options().values()
+        for option in group
         if option.name not in OWN
         for flag in option.opts
+    },
+    groups={
+        "Common options": "--target --workload --nemesis --seeds --file --jobs",
+        "Execution": "--seed --scheduler --resume",
+        **OUTPUT_GROUPS,
+    },
+    examples={
+        "Compare two targets under the same fault": (
+            "harness matrix --target redis --target memorydb --nemesis partition"
+        ),
+        "Try five seeds, with ten seconds per run": (
+            "harness matrix --workload set --nemesis kill --seeds 5 -- --time-limit 10"
+        ),
+        "Read the combinations from a file": "harness matrix --file matrix.toml --jobs 2",
     },
 )
 @click.option(
@@ -50,36 +65,48 @@ OWN = frozenset(
     "targets",
     multiple=True,
     shell_complete=registered("harness.targets"),
-    help="A target; may be repeated.  [redis]",
+    metavar="NAME",
+    help="Database to test. Can be repeated.  [default: redis]",
 )
 @click.option(
     "--workload",
     "workloads",
     multiple=True,
     shell_complete=registered("harness.workloads"),
-    help="A workload; may be repeated.",
+    metavar="NAME",
+    help="Workload to run. Can be repeated.  [default: register]",
 )
 @click.option(
     "--nemesis",
     "nemeses",
     multiple=True,
     shell_complete=registered_list("harness.faults", "none", "all"),
-    help="Faults of a run, as in partition,kill; may be repeated for other runs.",
+    metavar="FAULTS",
+    help="Faults of one run, such as partition,kill. Repeat the option for runs with other "
+    "faults.  [default: none]",
 )
-@click.option("--seeds", type=click.IntRange(min=1), help="How many seeds for each.  [1]")
-@click.option("--seed", type=int, help="The first seed.  [1]")
+@click.option(
+    "--seeds",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Number of seeds per combination.  [default: 1]",
+)
+@click.option("--seed", type=int, metavar="N", help="First seed.  [default: 1]")
 @click.option(
     "--file",
     "file",
     type=click.Path(path_type=Path),
-    help="A TOML file with tables [[matrix]]: targets, workloads, nemeses, seeds, seed, options.",
+    metavar="FILE",
+    help="Read the combinations from a TOML file. Each [[matrix]] table can set targets, "
+    "workloads, nemeses, seeds, seed and options.",
 )
 @click.option(
     "--jobs",
     type=click.IntRange(min=1),
     default=None,
-    help="How many runs at a time.  [default: one for every two processors; with --scheduler as "
-    "many as its workers make]",
+    metavar="N",
+    help="Number of runs in parallel.  [default: half the CPUs; with --scheduler, the capacity of "
+    "its workers]",
 )
 @SCHEDULER
 @click.option(
@@ -88,11 +115,11 @@ OWN = frozenset(
     flag_value="",
     default=None,
     metavar="[FOLDER]",
-    help="Go on with a matrix that was interrupted: the newest one, or that in a folder.",
+    help="Continue the latest interrupted matrix, or the matrix in FOLDER.",
 )
 @output_options
 @RESULTS
-@click.argument("options", nargs=-1, type=click.UNPROCESSED)
+@click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[-- RUN_OPTIONS]")
 def command(
     outputs: Outputs,
     results_dir: Path,
@@ -103,16 +130,19 @@ def command(
     options: tuple[str, ...],
     **given: tuple[str, ...] | int | None,
 ) -> int:
-    """Run all combinations of targets, workloads, faults and seeds, and compare them.
+    """Run every combination of targets, workloads, faults and seeds.
 
-    OPTIONS after `--` are those of `harness run`, for every run: `harness matrix --workload set
-    --nemesis kill -- --time-limit 10`.
+    Prints a table of the verdicts and writes an overview page. RUN_OPTIONS are options of `harness
+    run` that apply to every run. The exit code is that of the worst verdict.
     """
     outputs.form = "line" if outputs.form == "text" else outputs.form
     told = {name: value for name, value in given.items() if value not in (None, ())}
     if resume is not None:
         if told or file is not None or options:
-            raise UsageError("--resume goes on as it began: leave out what to combine, and OPTIONS")
+            raise UsageError(
+                "--resume reuses the original options: remove --target, --workload, --nemesis, "
+                "--seed, --seeds, --file and any options after --"
+            )
         folder, progress = unfinished(resume, results_dir)
     else:
         progress = Progress.new(_asked(file, told, options))
@@ -134,7 +164,10 @@ def command(
 def _asked(file: Path | None, told: Mapping[str, object], options: tuple[str, ...]) -> list[Matrix]:
     """Return the matrices of a file, or of the command line. Raises `UsageError`."""
     if file is not None and told:
-        raise UsageError("--file says what to combine: leave out the options that do")
+        raise UsageError(
+            "--file defines the combinations: remove --target, --workload, --nemesis, --seed and "
+            "--seeds"
+        )
     matrices = (
         [msgspec.convert({**told, "options": options}, Matrix)]
         if file is None
@@ -148,14 +181,14 @@ def _asked(file: Path | None, told: Mapping[str, object], options: tuple[str, ..
 def _refuse_own(options: Sequence[str]) -> None:
     """Raise `UsageError` for options that no run takes, or that the matrix gives itself."""
     if "--help" in options or "-h" in options:
-        raise UsageError("after -- give options of the runs: see `harness run --help`")
+        raise UsageError("for the options that can follow --, see `harness run --help`")
     group = click.get_current_context().parent
     context = run_options.make_context("run", list(options), parent=group)
     for name in sorted(OWN):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             option = "json or --quiet" if name == "form" else name.removesuffix("_dir")
             option = option.replace("_", "-")
-            raise UsageError(f"--{option}: it is for the whole matrix, so give it before --")
+            raise UsageError(f"--{option} applies to the whole matrix: pass it before --")
 
 
 def _run_all(
@@ -198,7 +231,7 @@ def _run_all(
         pool.shutdown(wait=False, cancel_futures=True)
         where.interrupt()
         raise Interrupted(
-            f"interrupted; go on with: harness matrix --resume {shlex.quote(str(shown(folder)))}"
+            f"interrupted; to continue, run: harness matrix --resume {shlex.quote(shown(folder))}"
         ) from e
     finally:
         pool.shutdown()

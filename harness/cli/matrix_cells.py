@@ -51,8 +51,8 @@ class Here:
         except (ValueError, KeyError):
             code = process.returncode
             if code < 0:
-                return CRASH, None, f"it was ended by {signal.Signals(-code).name}"
-            last = err.strip().splitlines()[-1:] or ["it ended without a word"]
+                return CRASH, None, f"the run was killed by {signal.Signals(-code).name}"
+            last = err.strip().splitlines()[-1:] or ["the run exited without any output"]
             code = code if code in WITHOUT_VERDICT else CRASH
             return code, None, last[0].removeprefix("harness: ")
 

@@ -118,13 +118,13 @@ def unfinished(given: str, results: Path) -> tuple[Path, Progress]:
     in `results`. Raises `UsageError`."""
     begun = sorted((results / "matrix").glob(f"*/{FILE}"))
     if not given and not begun:
-        raise UsageError(f"--resume: no matrix has begun in {results / 'matrix'}")
+        raise UsageError(f"--resume: no matrix found in {results / 'matrix'}")
     folder = Path(given) if given else begun[-1].parent
     path = folder / FILE
     try:
         found = msgspec.json.decode(to_utf8(path.read_bytes()), type=Progress)
     except OSError as e:
-        raise UsageError(f"--resume {folder}: no matrix: can't read {FILE}: {e.strerror}") from e
+        raise UsageError(f"--resume {folder}: cannot read {FILE}: {e.strerror}") from e
     except (msgspec.MsgspecError, UnicodeError) as e:
         raise UsageError(f"--resume {folder}: {FILE} does not describe a matrix: {e}") from e
     if found.format > FORMAT:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
 
+from harness.cli.help import GroupedHelp
 from harness.errors import UsageError
 from harness.inputs.typed import number, seconds, size, whole
 from harness.printing import echo
@@ -36,7 +38,7 @@ class Time(_Typed):
     def read(self, value: str | float, what: str) -> float:
         found = seconds(value, what, bare=self._bare)
         if found < self._least:
-            raise UsageError(f"{what} {value}: give {self._least:g}s or more")
+            raise UsageError(f"{what} {value}: must be at least {self._least:g}s")
         return found
 
 
@@ -71,7 +73,32 @@ class Size(_Typed):
 SYSTEM_OPTIONS = ("--target", "--binary", "--command", "--nodes", "--application", "--driver")
 
 
-class Command(click.Command):
+# Groups of options that the commands with a verdict share.
+OUTPUT_GROUPS = {
+    "Output": "--verbose --quiet --json --junit --summary --results",
+    "Exit code": "--expect --allow-unknown --baseline",
+}
+# Flags with a similar meaning, here or in other tools. Spelling alone would answer `--fault` with
+# `--fault-command`.
+SYNONYMS = (
+    "--nemesis --nemeses --fault --faults --chaos --inject",
+    "--time-limit --for --seconds --budget --duration --time",
+    "--nodes --node --host --url --address --addresses --server --servers --replicas",
+    "--concurrency --workers --threads --connections --vus",
+    "--jobs --at-once --parallel --workers",
+    "--test-count --runs --seeds --count --iterations",
+    "--target --db --database --system",
+    "--results --output --out --dir --store",
+    "--rate --rps --qps --throughput",
+    "--model --checker --consistency --isolation",
+    "--option --config --set",
+    "--no-shrink --no-minimize",
+    "--until-invalid --repeat --fail-fast --exitfirst",
+    "--tls --ssl",
+)
+
+
+class Command(GroupedHelp):
     """A command that says which values of a repeated option do not count: click takes the last.
 
     Attributes:
@@ -88,16 +115,43 @@ class Command(click.Command):
         try:
             values, _, given = self.make_parser(ctx).parse_args(args=list(args))
         except click.NoSuchOption as e:
-            if e.option_name in self.refused:
-                raise UsageError(f"{e.option_name}: {self.refused[e.option_name]}") from e
-            raise
+            flag = self._meant(e.option_name)
+            if flag in self.refused:
+                guess = "" if flag == e.option_name else f" (did you mean {flag!r}?)"
+                raise UsageError(f"{e.option_name}{guess}: {self.refused[flag]}") from e
+            raise click.NoSuchOption(
+                e.option_name,
+                f"No such option {e.option_name!r}." + (f" Did you mean {flag!r}?" if flag else ""),
+                ctx=ctx,
+            ) from e
         for option in dict.fromkeys(given):
-            if (option.metavar or "").startswith("NAME"):
+            if (option.metavar or "").startswith(("NAME=", "NAME ")):
                 _tell_repeated_names(option, values[option.name])
             once = isinstance(option, click.Option) and not (option.multiple or option.is_flag)
             if once:
                 tell(option.opts[0], given.count(option))
         return super().parse_args(ctx, args)
+
+    def _meant(self, typed: str) -> str:
+        """Return the flag that an unknown one most likely stands for, or "". Of several synonyms,
+        the one that comes first in the help wins."""
+        grouped = self.grouped_options().values()
+        flags = [flag for group in grouped for option in group for flag in option.opts]
+        flags += [*self.refused, "--help"]
+        meanings = {}
+        for family in map(str.split, SYNONYMS):
+            if own := [flag for flag in flags if flag in family]:
+                meanings |= dict.fromkeys(family, own[0])
+        meanings |= {flag: flag for flag in flags}
+        # Without the dashes, which would make all short flags look alike.
+        by_name = {word.lstrip("-"): flag for word, flag in meanings.items()}
+        name = typed.lstrip("-")
+        if name in by_name:
+            return by_name[name]
+        if len(name) > 2 and (begun := [f for f in flags if f.lstrip("-").startswith(name)]):
+            return begun[0]
+        near = difflib.get_close_matches(name, by_name, 1, cutoff=0.75)
+        return by_name[near[0]] if near else ""
 
 
 def _tell_repeated_names(option: click.Parameter, values: Sequence[str | Sequence[str]]) -> None:
@@ -110,12 +164,13 @@ def _tell_repeated_names(option: click.Parameter, values: Sequence[str | Sequenc
 def tell(what: str, times: int) -> None:
     """Say that the last of several values counts."""
     if times > 1:
-        echo(f"harness: {what} is given {times} times: the last counts", err=True)
+        echo(f"harness: {what} was passed {times} times; using the last value", err=True)
 
 
 SCHEDULER = click.option(
     "--scheduler",
     metavar="tcp://HOST:PORT",
     default=None,
-    help="Run on the workers of a Dask scheduler, which have harness, too.",
+    help="Distribute the runs to the workers of a Dask scheduler. Each worker needs harness "
+    "installed.",
 )

@@ -14,15 +14,25 @@ from harness.printing import Styled, echo
 from harness.results import find_run
 
 
-@click.command(name="replay", cls=Command)
+@click.command(
+    name="replay",
+    cls=Command,
+    examples={
+        "Replay the most recent run": "harness replay results/latest",
+        "Replay the most recent run of one test": (
+            "harness replay results/memorydb-register-all/latest"
+        ),
+    },
+)
 @click.argument("run", type=click.Path(path_type=Path))
 def command(run: Path) -> int:
-    """Repeat a simulated RUN and print the first difference, if there is one.
+    """Repeat a simulated run and verify that it is identical.
 
-    The exit code is 0 for identical runs, else 1.
+    RUN is the folder of a run made with --env simulated. If the two runs differ, the first
+    difference is printed. The exit code is 0 if they are identical, otherwise 1.
     """
     with LiveLine() as say:
-        say("repeating the run")
+        say("replaying the run")
         done = replay(find_run(run))
     for note in done.notes:
         echo(f"note: {note}")
@@ -30,8 +40,8 @@ def command(run: Path) -> int:
         echo(Styled("identical", "green", bold=True), f"  {_hashes(done.first)}")
         return 0
     echo(Styled("different", "red", bold=True))
-    echo(f"  the run     {_hashes(done.first)}")
-    echo(f"  repetition  {_hashes(done.second)}")
+    echo(f"  original  {_hashes(done.first)}")
+    echo(f"  replay    {_hashes(done.second)}")
     for difference in done.differences:
         echo(f"first difference in the {difference.what}, line {difference.line}:")
         for line in difference.before:

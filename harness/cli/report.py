@@ -13,15 +13,25 @@ from harness.printing import echo
 from harness.results import find_run
 
 
-@click.command(name="report", cls=Command)
+@click.command(
+    name="report",
+    cls=Command,
+    examples={
+        "Regenerate the report of the most recent run": "harness report results/latest",
+        "Regenerate the most recent report of one test": (
+            "harness report results/redis-set-kill/latest"
+        ),
+    },
+)
 @click.argument("run", type=click.Path(path_type=Path))
 def command(run: Path) -> int:
-    """Write the report of a RUN again, from its history.
+    """Regenerate the HTML report of a run from its history.
 
-    It works for runs that were killed, too.
+    RUN is a run folder. The history is checked again, so this also works for a run that was killed
+    before it wrote a report.
     """
     with LiveLine() as line:
-        line("judging the history")
+        line("checking the history")
         judged = campaign.judge_again(find_run(run))
         for warning in judged.results.warnings:
             line(f"warning: {warning}\n")

@@ -14,7 +14,7 @@ from click.core import ParameterSource
 from harness import campaign
 from harness.cli.completion import registered, registered_list
 from harness.cli.outputs import Outputs, output_options
-from harness.cli.parameters import Command, Number, Size, Time, Whole, tell
+from harness.cli.parameters import OUTPUT_GROUPS, Command, Number, Size, Time, Whole, tell
 from harness.cli.place import place_options
 from harness.cli.servers import (
     BINARY,
@@ -22,6 +22,7 @@ from harness.cli.servers import (
     FAULT_COMMAND,
     OPTION,
     PASSWORD,
+    SERVER_GROUPS,
     TLS,
     TLS_CA,
     TLS_CERT,
@@ -54,25 +55,58 @@ from harness.spec import (
 )
 from harness.verdicts import FAILED, worst_code
 
+GROUPS = {
+    "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
+    "--seed",
+    "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
+    "--clients --client-processes --driver",
+    "Your application": "--for --application-variable --keep-values",
+    "Faults": "--interval --rest --storm --plan --beyond-tolerance --fault-command "
+    "--fault-commands",
+    "Thresholds": "--max-loss --max-unavailable --max-recovery --max-p99 --require-ok "
+    "--require-fault",
+    "Repetition and debugging": "--test-count --repeat --trace",
+    **SERVER_GROUPS,
+    **OUTPUT_GROUPS,
+}
+
 
 def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]) -> str:
     """Return the only value of an option; raises `UsageError` for several, of which a run would
     take the last."""
     if len(given) > 1:
         name = option.opts[0]
-        several = "name them in one, as in partition,kill" if name == "--nemesis" else "give one"
-        raise UsageError(f"{name} is given {len(given)} times: {several}, or call `harness matrix`")
+        several = "pass one list, such as partition,kill" if name == "--nemesis" else "pass it once"
+        raise UsageError(
+            f"{name} was passed {len(given)} times: {several}, or use `harness matrix`"
+        )
     return fault_names(given[0]) if option.name == "nemesis" else given[0]
 
 
-@click.command(name="run", cls=Command)
+@click.command(
+    name="run",
+    cls=Command,
+    groups=GROUPS,
+    examples={
+        "Test the reference MemoryDB under network partitions": (
+            "harness run --target memorydb --nemesis partition"
+        ),
+        "Find acknowledged writes that Redis loses in a failover": (
+            "harness run --target redis --workload set --nemesis partition,failover"
+        ),
+        "Run your own tests while nodes are killed": (
+            "harness run --target sentinel --nemesis kill --application 'pytest tests'"
+        ),
+    },
+)
 @click.option(
     "--target",
     default=("redis",),
     multiple=True,
     callback=once,
     shell_complete=registered("harness.targets"),
-    help="System under test, see `harness list`, or module:Class.  [default: redis]",
+    metavar="NAME",
+    help="Database to test. See `harness list targets`, or pass module:Class.  [default: redis]",
 )
 @click.option(
     "--workload",
@@ -80,42 +114,44 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     multiple=True,
     callback=once,
     shell_complete=registered("harness.workloads"),
-    help="Operations of the clients and claims about them, see `harness list`.  "
-    "[default: register]",
+    metavar="NAME",
+    help="Operations to run and check. See `harness list workloads`.  [default: register; counter "
+    "with --driver]",
 )
 @click.option(
     "--application",
     default=None,
     metavar="'COMMAND …'",
-    help="A program of yours that is the workload, as in 'pytest tests/shop': it finds the "
-    "database by REDIS_URL and others, see docs/applications.md.",
+    help="Run your own program as the workload. It finds the database through REDIS_URL and other "
+    "environment variables; see docs/applications.md.",
 )
 @click.option(
     "--for",
     "repeat_s",
     type=Time(least=0.1),
     default=None,
-    help="Repeat the application for so long, as in 60s.  [default: it runs once]",
+    help="Run the application repeatedly for this long, such as 60s.  [default: run it once]",
 )
 @click.option(
     "--application-variable",
     "application_variables",
     multiple=True,
     metavar="NAME=VALUE",
-    help="An environment variable for the application, as in 'CACHE_URL={url}'; may be repeated.",
+    help="Set an environment variable for the application, such as 'CACHE_URL={url}'. Can be "
+    "repeated.",
 )
 @click.option(
     "--keep-values",
     is_flag=True,
-    help="Keep all that the application stored: else the history that is left has digests of long "
-    "values.",
+    help="Keep the application's values in the stored history. By default, long values are "
+    "replaced by hashes after the check.",
 )
 @click.option(
     "--driver",
     default=None,
     metavar="DRIVER",
-    help="Play the workload (set, queue, counter, lock or cache) through redis-py, valkey-glide, "
-    "ioredis, node-redis or 'COMMAND …': see docs/drivers.md.",
+    help="Run the workload (set, queue, counter, lock or cache) through a client library: "
+    "redis-py, valkey-glide, ioredis, node-redis, or your own 'COMMAND …'. See docs/drivers.md.",
 )
 @click.option(
     "--nemesis",
@@ -123,8 +159,9 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     multiple=True,
     callback=once,
     shell_complete=registered_list("harness.faults", "none", "all"),
-    help="Faults, comma-separated (they overlap), `none` or `all`; see `harness list`.  "
-    "[default: none]",
+    metavar="FAULTS",
+    help="Faults to inject, such as partition,kill. Faults that are listed together overlap in "
+    "time. Also accepts `none` and `all`; see `harness list faults`.  [default: none]",
 )
 @ENVIRONMENT
 @place_options(lambda option: option.help)
@@ -134,86 +171,98 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "fault_file",
     type=click.Path(path_type=Path),
     default=None,
-    help="A TOML file with such faults: tables with begin, heal and probe.",
+    metavar="FILE",
+    help="Read custom faults from a TOML file that has one table per fault, with the keys begin, "
+    "heal and probe.",
 )
 @click.option(
     "--nodes",
     multiple=True,
-    help="Number of nodes, or host:port,… of servers that already run, also as redis://, rediss:// "
-    "or the path of a socket; may be repeated.  [default: 3; drawn by --nemesis all in a "
-    "simulation]",
+    metavar="N|ADDRESSES",
+    help="Number of nodes to start, or addresses of running servers. Addresses are "
+    "comma-separated: host:port, redis:// or rediss:// URLs, or paths of Unix sockets. Can be "
+    "repeated.  [default: 3; random in a simulation with --nemesis all]",
 )
 @click.option(
     "--concurrency",
     default="10",
     show_default=True,
-    help="Clients: a number up to 2000, or 3n for three times the nodes.",
+    metavar="N",
+    help="Number of concurrent clients, up to 2000. `3n` means three clients per node.",
 )
 @click.option(
     "--rate",
     type=Number(),
     default=500.0,
     show_default=True,
-    help="Operations a second over all clients; 0: no limit.",
+    help="Total operations per second, across all clients. 0 means unlimited.",
 )
 @click.option(
     "--time-limit",
     "time_limit_s",
     type=Time(),
     default="30s",
-    help="Length of the phase with faults.  [default: 30s; an application may take up to 10min]",
+    help="How long to run the workload and faults. Setup, recovery and checking take additional "
+    "time.  [default: 30s; up to 10min with --application]",
 )
 @click.option(
     "--interval",
     "interval_s",
     type=Time(),
     default=None,
-    help="Mean time between the steps of a fault cycle.  [default: 1.5s, less in short runs]",
+    help="Mean time between the steps of a fault cycle. A cycle injects the faults one by one and "
+    "then heals them all.  [default: 1.5s; less in short runs]",
 )
 @click.option(
     "--rest",
     "rest_s",
     type=Time(),
     default=None,
-    help="Mean time without a fault before each cycle. With 0 a fault meets what the one before it "
-    "has left, such as a replica that is behind.  [default: the interval]",
+    help="Mean fault-free time before each cycle. With 0, the next fault hits before the database "
+    "has recovered, for example while a replica still lags.  [default: same as --interval]",
 )
 @click.option(
     "--client-processes",
     type=int,
-    help="Deal the clients to so many processes, for rates that one can't make; each has keys of "
-    "its own.  [default: they are in that of the harness]",
+    metavar="N",
+    help="Spread the clients over N processes, to reach rates that one process cannot generate. "
+    "Each process uses its own keys.  [default: clients run in the harness process]",
 )
 @click.option(
     "--storm",
     is_flag=True,
-    help="Have no cycles: each of the named faults begins and ends by itself, from a hundredth of "
-    "the interval to twice that after the last one did.",
+    help="Start and stop each fault independently instead of in cycles. The time between two "
+    "steps is 0.01 to 2 times --interval.",
 )
 @click.option(
     "--timeout",
     "timeout_s",
     type=Time(),
     default=None,
-    help="Time after which an operation's outcome counts as unknown.  [default: 0.25s to 5s, drawn "
-    "for each client]",
+    help="Client timeout for each operation. The outcome of an operation that times out is "
+    "unknown.  [default: random for each client, 0.25s to 5s]",
 )
 @click.option(
     "--clients",
     type=click.Choice(["stubborn", "following"]),
     default=None,
-    help="`stubborn`: half of the clients stay with a primary until it fails, as clients do that "
-    "hear of no other; `following`: all go to the newest one.  [default: stubborn where the target "
-    "promises that a superseded primary refuses them]",
+    help="How clients react to a failover. `stubborn`: half of them stay connected to the old "
+    "primary until it fails. `following`: all switch to the newest primary.  [default: stubborn "
+    "if the target guarantees that a stale primary rejects requests, otherwise following]",
 )
 @click.option(
-    "--seed", type=int, default=None, help="Seed of all random choices.  [default: random]"
+    "--seed",
+    type=int,
+    default=None,
+    metavar="N",
+    help="Seed for all random choices.  [default: random]",
 )
 @click.option(
     "--test-count",
     type=click.IntRange(min=1),
     default=None,
-    help="Number of runs, with seed, seed + 1, …  [default: 1]",
+    metavar="N",
+    help="Number of runs, with consecutive seeds.  [default: 1]",
 )
 @OPTION
 @click.option(
@@ -221,7 +270,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "env_options",
     multiple=True,
     metavar="NAME=VALUE",
-    help="An option that the class of the environment declares; may be repeated.",
+    help="Set an option of a custom environment. Can be repeated.",
 )
 @BINARY
 @click.option(
@@ -229,20 +278,24 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "program",
     default=None,
     metavar="'PROGRAM …'",
-    help="How to start a server of yours, as in 'mydb --listen {host}:{port} [--follow {primary}]';"
-    " the part in brackets is for replicas.",
+    help="Command that starts your own server, such as 'mydb --listen {host}:{port} [--follow "
+    "{primary}]'. The part in brackets is used only for replicas.",
 )
 @click.option(
     "--bug",
     default=None,
-    help="Put a deliberate bug into a target of ours, see `harness list`: is it found?",
+    metavar="NAME",
+    help="Enable a deliberate bug in a built-in target, to see whether the checks detect it. See "
+    "`harness list bugs`.",
 )
 @click.option(
     "--port",
     "first_port",
     type=int,
     default=None,
-    help="Port of the first node; the others use the ports after it.  [default: any]",
+    metavar="PORT",
+    help="Port of the first node. The other nodes use the following ports.  [default: any free "
+    "ports]",
 )
 @USER
 @PASSWORD
@@ -254,88 +307,93 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     type=click.Choice(["valid", "invalid"]),
     default="valid",
     show_default=True,
-    help="Expected verdict: with `invalid`, the exit code is 0 for invalid and 1 for valid.",
+    help="Expected verdict. With `invalid`, an invalid run exits with 0 and a valid run with 1.",
 )
 @click.option(
     "--write-concern",
     default="none",
     show_default=True,
     metavar="CONCERN",
-    help="What must have a write before it counts as acknowledged: wait=N replicas, or "
-    "waitaof=LOCAL,REPLICAS files.",
+    help="Acknowledgements required for each write: wait=N (N replicas, using WAIT) or "
+    "waitaof=LOCAL,REPLICAS (AOF fsyncs, using WAITAOF).",
 )
 @click.option(
     "--value-size",
     type=Size(),
     default=None,
-    help="How long each value is, as in 10kB; 0: numbers alone.  [default: most are numbers, some "
-    "have up to 100 kB, with any bytes]",
+    help="Size of each value, such as 10kB. With 0, values are plain numbers.  [default: mostly "
+    "numbers, and some binary values of up to 100 kB]",
 )
 @click.option(
     "--keys",
     type=Whole(),
     default=None,
-    help="How many keys are written once and read until the end, as in 100k, beside those that "
-    "change. For --workload register.  [default: 1000]",
+    help="Number of additional keys that are written once and then read throughout the run, such "
+    "as 100k. Requires --workload register.  [default: 1000]",
 )
 @click.option(
     "--max-loss",
     "max_loss_s",
     type=Time(),
-    help="What a failover may lose, as in 2s: the writes that were acknowledged so long before the "
-    "next primary wrote. For --workload set.",
+    help="Tolerate data loss in a failover if the lost writes were acknowledged at most this long "
+    "before the new primary's first write, such as 2s. Requires --workload set.",
 )
 @click.option(
     "--max-unavailable",
     "max_unavailable_s",
     type=Time(),
-    help="The longest time for which writes may fail, as in 10s.",
+    help="Fail the run if writes are unavailable for longer than this, such as 10s.",
 )
 @click.option(
     "--max-recovery",
     "max_recovery_s",
     type=Time(),
-    help="How soon after the last fault every shard must take writes and every replica follow.  "
-    "[default: 60s, or as long as the settings of servers that already run need]",
+    help="Fail the run unless, within this time after the last fault, every shard accepts writes "
+    "and every replica follows its primary.  [default: 60s, or longer if the settings of existing "
+    "servers require it]",
 )
 @click.option(
     "--plan",
     default=None,
-    help="A file with the faults to inject, instead of a drawn plan: a list of {at_s, fault, "
-    "arguments, until_s}, or the test.json of a run.",
+    metavar="FILE",
+    help="Inject the faults listed in a JSON file instead of a random schedule. The file is a "
+    "list of {at_s, fault, arguments, until_s}, or the test.json of an earlier run.",
 )
 @click.option(
     "--beyond-tolerance",
     is_flag=True,
-    help="Allow faults beyond the tolerance that the target declares.",
+    help="Allow more severe faults than the target is designed to tolerate.",
 )
 @click.option(
     "--require-ok",
     type=click.IntRange(min=0),
     default=0,
     metavar="N",
-    help="How many operations must succeed; with fewer the verdict is unknown.",
+    help="Minimum number of successful operations. With fewer, the verdict is unknown.",
 )
 @click.option(
     "--require-fault",
     "require_faults",
     multiple=True,
     metavar="NAME=N",
-    help="How many faults of a kind must have an effect, as in partition=2.",
+    help="Minimum number of faults of one kind that must take effect, such as partition=2. With "
+    "fewer, the verdict is unknown. Can be repeated.",
 )
 @click.option(
     "--max-p99",
     "max_p99_s",
     type=Time(),
-    help="How long 99 % of each kind of operation may take at most, as in 50ms.",
+    help="Fail the run if the 99th-percentile latency of any kind of operation exceeds this, such "
+    "as 50ms.",
 )
 @click.option(
     "--repeat",
     type=click.Choice(["until-invalid"]),
     default=None,
-    help="Go on with the next seeds until a run fails, at most --test-count runs if that is given.",
+    help="Keep running with consecutive seeds until a run is invalid. --test-count limits the "
+    "number of runs.",
 )
-@click.option("--trace", is_flag=True, help="Write each event of a simulated run to trace.log.")
+@click.option("--trace", is_flag=True, help="Write every event of a simulated run to trace.log.")
 @output_options
 @RESULTS
 def command(
@@ -347,7 +405,13 @@ def command(
     results_dir: Path,
     **given: Any,
 ) -> int:
-    """Run a workload against a target while faults happen, and judge the history."""
+    """Run a workload under faults and check the history for violations.
+
+    The harness starts the database (or connects to yours), runs concurrent clients while it injects
+    faults, and records every operation in a history. It then checks the history and writes an HTML
+    report. The exit code is 0 if the run is valid, 1 if it is invalid (a violation was found), and
+    2 if the verdict is unknown.
+    """
     first_seed = secrets.randbelow(2**31) if seed is None else seed
     password = read_login(given)
     read_faults(given)
@@ -425,13 +489,13 @@ def read_application(given: dict[str, Any]) -> None:
     given["workload"] = given["workload"] or usual_workload(given["application"], given["driver"])
     if given["application"] is None:
         if given["workload"] == APPLICATION:
-            raise UsageError("--workload application: give --application 'COMMAND …'")
+            raise UsageError("--workload application requires --application 'COMMAND …'")
         return
     source = click.get_current_context().get_parameter_source("time_limit_s")
     if source is ParameterSource.DEFAULT:
         given["time_limit_s"] = APPLICATION_S
     elif given["repeat_s"] is not None:
-        raise UsageError("--for is the length of the run: leave out --time-limit")
+        raise UsageError("--for already sets the length of the run: remove --time-limit")
 
 
 def read_faults(given: dict[str, Any]) -> None:
@@ -451,7 +515,7 @@ def parse_required(texts: tuple[str, ...]) -> dict[str, int]:
     for text in texts:
         name, _, number = text.partition("=")
         if not name or not number.isdecimal():
-            raise UsageError(f"--require-fault {text}: give a fault and a number, as in kill=2")
+            raise UsageError(f"--require-fault {text}: expected FAULT=N, such as kill=2")
         required[name] = int(number)
     return required
 
@@ -463,12 +527,12 @@ def read_fault_commands(given: tuple[tuple[str, str], ...], file: Path | None) -
         return commands
     for name, table in read_toml(file, "--fault-commands").items():
         if not isinstance(table, dict) or not all(isinstance(v, str) for v in table.values()):
-            raise UsageError(f"--fault-commands {file}: {name} is not a table of texts")
+            raise UsageError(f"--fault-commands {file}: {name!r} must be a table of strings")
         commands[name] = ";".join(f"{part}={text}" for part, text in table.items())
         if parse_command(name, commands[name]) != {n: t.strip() for n, t in table.items()}:
             raise UsageError(
-                f"--fault-commands {file}: {name}: give begin, heal and probe, none of which has "
-                "`;begin=`, `;heal=` or `;probe=` in it"
+                f"--fault-commands {file}: {name!r} must have exactly the keys begin, heal and "
+                "probe, and their values must not contain `;begin=`, `;heal=` or `;probe=`"
             )
     return commands
 
@@ -478,7 +542,9 @@ def refuse_unused(commands: dict[str, str], nemesis: str, plan: str | None) -> N
     for name, text in commands.items():
         parse_command(name, text)
         if plan is None and name not in nemesis.split(","):
-            raise UsageError(f"--fault-command {name}: give --nemesis {name} to use it")
+            raise UsageError(
+                f"--fault-command {name} is defined but not used: pass --nemesis {name}"
+            )
 
 
 def _run_one(spec: Spec, folder: Run, password: str | None, *, trace: bool, quiet: bool) -> Results:
@@ -488,7 +554,7 @@ def _run_one(spec: Spec, folder: Run, password: str | None, *, trace: bool, quie
     except KeyboardInterrupt as e:
         kept = ""
         if folder.report.exists():
-            kept = f"; what was recorded until then is in {shown(folder.report)}"
+            kept = f"; the report on the partial run is in {shown(folder.report)}"
         elif folder.history.exists():
-            kept = f"; the history is kept in {shown(folder.history)}"
+            kept = f"; the partial history is in {shown(folder.history)}"
         raise Interrupted(f"interrupted{kept}") from e

@@ -17,25 +17,57 @@ from harness.printing import echo
 OUTCOMES = "selftest.jsonl"
 
 
-@click.command(name="selftest", cls=Command)
+@click.command(
+    name="selftest",
+    cls=Command,
+    groups={
+        "Common options": "--target --budget --at-once --resume",
+        "More options": "--seed --scheduler --results",
+    },
+    examples={
+        "Try to find every deliberate bug of the reference MemoryDB": "harness selftest",
+        "Try one bug, and check the unmodified target for false positives": (
+            "harness selftest lease-not-checked none --budget 1min"
+        ),
+    },
+)
 @click.argument("bugs", nargs=-1)
 @click.option(
-    "--target", default="memorydb", show_default=True, help="A target that has deliberate bugs."
+    "--target",
+    default="memorydb",
+    show_default=True,
+    metavar="NAME",
+    help="Target whose bugs to find.",
 )
-@click.option("--seed", default=0, show_default=True, help="Seed of the first run of each hunt.")
+@click.option(
+    "--seed",
+    default=0,
+    show_default=True,
+    metavar="N",
+    help="Seed of the first run for each bug.",
+)
 @click.option(
     "--budget",
     "budget_s",
     type=Time(bare="m"),
     default="15m",
     show_default=True,
-    help="CPU time for each bug, at most; a number alone is in minutes.",
+    help="Maximum CPU time per bug. A number without a unit means minutes.",
 )
 @click.option(
-    "--at-once", type=click.IntRange(min=1), default=None, help="Processes.  [default: all cores]"
+    "--at-once",
+    type=click.IntRange(min=1),
+    default=None,
+    metavar="N",
+    help="Number of parallel processes.  [default: one per CPU]",
 )
 @SCHEDULER
-@click.option("--resume", is_flag=True, help="Hunt only what an earlier hunt there has not ended.")
+@click.option(
+    "--resume",
+    is_flag=True,
+    help="Skip the bugs that an earlier selftest finished. It must have had the same --target, "
+    "--seed and --results.",
+)
 @RESULTS
 def command(
     bugs: tuple[str, ...],
@@ -47,10 +79,12 @@ def command(
     resume: bool,
     results_dir: Path,
 ) -> int:
-    """Hunt the deliberate bugs of a target, and print which were found.
+    """Verify that fuzzing finds the deliberate bugs of a target.
 
-    BUGS: their names, see `harness list`; `none` is the target as it is, in which nothing should be
-    found. The exit code is 1 if a bug was not found, or one was found in the target as it is.
+    Enables one bug at a time and fuzzes the target until the bug causes a violation. BUGS are names
+    from `harness list bugs`; the default is all of them. The name `none` stands for the target
+    without any bug, where no violation should be found. The exit code is 1 if a bug was missed or
+    if `none` had a violation.
     """
     wanted = chosen(target, bugs)
     folder = results_dir.resolve() / f"selftest-{target}-{seed}"
@@ -59,7 +93,7 @@ def command(
     try:
         folder.mkdir(parents=True, exist_ok=True)
         tasks = [Task(target, b, seed, budget_s, folder) for b in wanted if b not in done]
-        echo("| bug | found | claims, or the last error | runs | unknown | CPU s | hits |")
+        echo("| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |")
         echo("|---|---|---|---|---|---|---|")
         for hunt in (h for h in done.values() if h.bug in wanted):
             echo(row(hunt))
@@ -71,7 +105,7 @@ def command(
                 append(outcomes, hunt)
                 echo(row(hunt))
     except OSError as e:
-        raise UsageError(f"can't write to {folder}: {e.strerror}; give another --results") from e
+        raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
     return int(any(done[bug].found is (bug == NO_BUG) for bug in wanted))
 
 
@@ -79,7 +113,7 @@ def row(hunt: Hunt) -> str:
     """Return a row of the table."""
     found = "yes" if hunt.found else "no"
     why = ", ".join(hunt.claims) or " ".join(hunt.error.split())
-    why = f"invalid, but not by the bug: {hunt.command}" if hunt.accused else why
+    why = f"invalid for a reason other than the bug: {hunt.command}" if hunt.accused else why
     cells = (f"`{hunt.bug}`", found, why, hunt.runs, hunt.unknown, hunt.cpu_s,
              hunt.hits)  # fmt: skip
     return f"| {' | '.join(map(str, cells))} |"

@@ -17,22 +17,42 @@ OWN_NAMES = ("127.0.0.1", "localhost", "[::1]")
 EVERY = ("0.0.0.0", "::")  # all addresses of the machine
 
 
-@click.command(name="serve", cls=Command)
-@click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen at.")
+@click.command(
+    name="serve",
+    cls=Command,
+    examples={
+        "Serve the folder `results` at http://127.0.0.1:8080/": "harness serve",
+        "Serve another folder on another port": "harness serve --results nightly --port 9000",
+    },
+)
 @click.option(
-    "--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any."
+    "--host",
+    default="127.0.0.1",
+    show_default=True,
+    metavar="ADDRESS",
+    help="Address to listen on.",
+)
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=8080,
+    show_default=True,
+    metavar="PORT",
+    help="Port to listen on. 0 picks a free port.",
 )
 @click.option(
     "--name",
     "names",
     multiple=True,
-    help="Another name by which browsers may call this machine; may be repeated.",
+    metavar="HOSTNAME",
+    help="Also accept requests for this host name. Can be repeated.",
 )
 @RESULTS
 def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> int:
-    """Show all results in a browser: search, compare, follow a run, download.
+    """Browse, search and compare results in a web browser.
 
-    Nobody has to log in, so everybody who reaches the address sees all results.
+    You can also follow a run in progress and download its files. There is no authentication: anyone
+    who can reach the address can see all results.
     """
     import uvicorn
 
@@ -44,14 +64,14 @@ def command(host: str, port: int, names: tuple[str, ...], results_dir: Path) -> 
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         listener = socket.create_server((host, port), family=family)
     except OSError as e:
-        other = "another --port" if e.errno == errno.EADDRINUSE else "an address of this machine"
-        raise UsageError(f"can't listen at {host}, port {port}: {e.strerror}: give {other}") from e
+        other = "another --port" if e.errno == errno.EADDRINUSE else "a local address as --host"
+        raise UsageError(f"cannot listen on {host}, port {port}: {e.strerror}; pass {other}") from e
     with listener:
         shown = f"[{host}]" if ":" in host else host
         own = [*OWN_NAMES, shown, *names]
         if host in EVERY:
             own += _names_of_this_machine()
-            echo(f"browsers may call it {', '.join(own)}; allow other names by --name")
+            echo(f"accepted host names: {', '.join(own)}; add others with --name")
         echo(f"http://{shown}:{listener.getsockname()[1]}/")
         app = application(results_dir.resolve(), own)
         server = uvicorn.Server(uvicorn.Config(app, log_level="warning"))

@@ -5,14 +5,22 @@ from __future__ import annotations
 import click
 
 from harness.cli.completion import registered
+from harness.place import DECLARED
+
+SERVER_GROUPS = {
+    "Servers": "--option --binary --command --port --bug",
+    "Authentication and TLS": "--user --password --tls --tls-ca --tls-cert",
+    "Environments": " ".join(["--env", *(option.flag for option in DECLARED), "--env-option"]),
+}
 
 ENVIRONMENT = click.option(
     "--env",
     "environment",
     default=None,
     shell_complete=registered("harness.environments"),
-    help="Where nodes run, see `harness list`, or module:Class.  [default: local; external when "
-    "--nodes has addresses]",
+    metavar="NAME",
+    help="Where the nodes run, such as local, simulated or docker. See `harness list "
+    "environments`, or pass module:Class.  [default: local; external if --nodes has addresses]",
 )
 FAULT_COMMAND = click.option(
     "--fault-command",
@@ -20,28 +28,43 @@ FAULT_COMMAND = click.option(
     nargs=2,
     multiple=True,
     metavar="NAME 'begin=…;heal=…;probe=…'",
-    help="A fault that commands begin and heal; the probe succeeds while it is in effect.",
+    help="Define a custom fault by shell commands: `begin` injects it, `heal` removes it, and "
+    "`probe` must succeed while it is in effect. Can be repeated.",
 )
 OPTION = click.option(
     "--option",
     "options",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Passed to the server, as in appendonly=yes; may be repeated.",
+    help="Set a configuration option of the server or target, such as appendonly=yes. Can be "
+    "repeated.",
 )
-BINARY = click.option("--binary", default=None, help="Server binary to run.")
-USER = click.option("--user", "username", default=None, help="ACL user to log in as.")
+BINARY = click.option(
+    "--binary",
+    default=None,
+    metavar="PATH",
+    help="Server executable to start, such as another version of redis-server.",
+)
+USER = click.option(
+    "--user", "username", default=None, metavar="USER", help="ACL user to log in as."
+)
 PASSWORD = click.option(
     "--password",
     envvar="HARNESS_PASSWORD",
     default=None,
     show_envvar=True,
-    help="Password of the servers; it is never written to the results.",
+    metavar="PASSWORD",
+    help="Password of the servers. It is never written to the results.",
 )
-TLS = click.option("--tls", is_flag=True, help="Use TLS, an application of yours too.")
-TLS_CA = click.option("--tls-ca", default=None, help="CA certificates to trust (a file).")
+TLS = click.option(
+    "--tls",
+    is_flag=True,
+    help="Connect with TLS. This also applies to your application's connections.",
+)
+TLS_CA = click.option("--tls-ca", default=None, metavar="FILE", help="CA certificates to trust.")
 TLS_CERT = click.option(
     "--tls-cert",
     default=None,
-    help="Certificate for servers that want one of their clients, and its key (a file).",
+    metavar="FILE",
+    help="Client certificate and its private key, for servers that require mutual TLS.",
 )

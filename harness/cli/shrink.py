@@ -20,24 +20,34 @@ from harness.violations import type_of
     cls=Command,
     refused=dict.fromkeys(
         SYSTEM_OPTIONS,
-        "`harness shrink` takes the system from a stored run, which must be simulated: pass the "
-        "folder of a `harness run --env simulated`, such as results/latest",
+        "`harness shrink` reads the target from a stored simulated run: pass the run folder of a "
+        "`harness run --env simulated`, such as results/latest",
     ),
+    examples={
+        "Minimize the most recent run": "harness shrink results/latest",
+        "Write the minimized run to another folder": (
+            "harness shrink results/latest --results minimized"
+        ),
+    },
 )
 @click.argument("run", type=click.Path(path_type=Path))
 @RESULTS
 def command(run: Path, results_dir: Path) -> int:
-    """Leave out all that a simulated RUN does not need to be invalid.
+    """Minimize a failing simulated run.
 
-    These are operations, faults, clients, nodes, settings and time. What remains is written as
-    a run of its own, with its report. The exit code is 0 if it is invalid, as it should be.
+    RUN is the folder of an invalid run made with --env simulated. The command removes operations,
+    faults, clients, nodes and settings, and shortens the run, as long as the same check still
+    fails. The result is saved as a new run with its own report. The exit code is 0 if the minimized
+    run is still invalid, otherwise 1.
     """
     found = find_run(run)
     folder = plan_run(results_dir, f"{found.read_record().spec.directory_name}-shrunk")
     with LiveLine() as line:
         done = shrink(found, folder, line)
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
-    echo(f"{done.trials} trials in which the claim {done.claim} had to fail{kind}")
+    echo(
+        f"minimized in {counted(done.trials, 'attempt')}; the check {done.claim} still fails{kind}"
+    )
     echo(f"  before  {_described(done.before)}")
     echo(f"  after   {_described(done.after)}")
     print_verdict(done.results, folder, folder.read_record())

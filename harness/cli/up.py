@@ -19,6 +19,7 @@ from harness.cli.servers import (
     FAULT_COMMAND,
     OPTION,
     PASSWORD,
+    SERVER_GROUPS,
     TLS,
     TLS_CA,
     TLS_CERT,
@@ -46,18 +47,33 @@ SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
         '`eval "$(harness up --export)"`, or use `harness run --application`',
         "--driver": "`harness up` runs no workload: use `harness run --driver`",
     },
+    groups={
+        "Common options": "--target --nodes --name --export --reuse",
+        "Faults": "--fault-command",
+        **SERVER_GROUPS,
+        "Output": "--json --keep-values --results",
+    },
+    examples={
+        "Start Redis with Sentinel": "harness up --target sentinel",
+        "Start the reference MemoryDB and set REDIS_URL in this shell": (
+            'eval "$(harness up --target memorydb --export)"'
+        ),
+    },
 )
 @click.option(
     "--target",
     default=None,
     shell_complete=registered("harness.targets"),
-    help="What to start, see `harness list`, or module:Class.  [default: redis]",
+    metavar="NAME",
+    help="Database to start. See `harness list targets`, or pass module:Class.  [default: redis]",
 )
 @NAME
 @click.option(
     "--nodes",
     default=None,
-    help="Number of nodes, or host:port,… of servers that already run.  [default: 3]",
+    metavar="N|ADDRESSES",
+    help="Number of nodes to start, or addresses of running servers. Addresses are "
+    "comma-separated host:port pairs.  [default: 3]",
 )
 @ENVIRONMENT
 @place_options(lambda option: option.help)
@@ -69,7 +85,7 @@ SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
     "program",
     default=None,
     metavar="'PROGRAM …'",
-    help="How to start a server of yours, see `harness run --help`.",
+    help="Command that starts your own server; see `harness run --help`.",
 )
 @USER
 @PASSWORD
@@ -79,16 +95,19 @@ SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
 @click.option(
     "--keep-values",
     is_flag=True,
-    help="Keep all that programs stored: else the history that is left has digests of long values.",
+    help="Keep your programs' values in the stored history. By default, long values are replaced "
+    "by hashes after the check.",
 )
-@click.option("--reuse", is_flag=True, help="If it runs already, print its addresses again.")
+@click.option(
+    "--reuse", is_flag=True, help="If the database is already running, just print its addresses."
+)
 @click.option(
     "--export",
     "form",
     flag_value="export",
-    help='Print lines for a shell, as in eval "$(harness up --export)".',
+    help="Print shell commands that set REDIS_URL and related variables.",
 )
-@click.option("--json", "form", flag_value="json", help="Print a line of JSON, and nothing else.")
+@click.option("--json", "form", flag_value="json", help="Print only one line of JSON.")
 @RESULTS
 def command(
     name: str | None,
@@ -98,9 +117,11 @@ def command(
     results_dir: Path,
     **given: Any,
 ) -> int:
-    """Keep a database running in the background, and print its addresses.
+    """Start a database in the background and print its addresses.
 
-    It returns when the database runs. `harness fault` disturbs it, `harness down` ends it.
+    The command returns when the database is ready. The commands that your programs send to it are
+    recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
+    check the recorded commands.
     """
     entry = Entry(usual_name() if name is None else name)
     try:
@@ -137,7 +158,7 @@ def _start(
 
 
 def _print(name: str, told: Mapping[str, Any]) -> None:
-    echo(Styled(name, bold=True), f"  {told['target']}, {told['version']}, takes writes")
+    echo(Styled(name, bold=True), f"  {told['target']}, {told['version']}, accepting writes")
     wide = max(map(len, told["nodes"]))
     for node, its in told["nodes"].items():
         state = "" if its["state"] == "running" else its["state"]

@@ -235,8 +235,8 @@ def test_a_small_benchmark(
     [
         (["--servers", "mysql"], "unknown server 'mysql'; available: memorydb, redis, valkey"),
         (["--servers", ","], "--servers: expected at least one server name"),
-        (["--clients", "1,x"], "--clients 1,x: give whole numbers such as 1,10,50"),
-        (["--sizes", "0"], "--sizes 0: give whole numbers"),
+        (["--clients", "1,x"], "--clients 1,x: expected positive integers such as 1,10,50"),
+        (["--sizes", "0"], "--sizes 0: expected positive integers"),
     ],
 )
 def test_wrong_options_are_one_line_of_error(

@@ -43,12 +43,12 @@ TABLE = {
     "--driver":      (WORKS, WORKS,  AFTER_DASHES, NO_WORKLOAD, NOT_SIMULATED, STORED),
 }  # fmt: skip
 REASONS = {
-    ("matrix", AFTER_DASHES): "pass it after --: harness matrix -- {option} …",
+    ("matrix", AFTER_DASHES): "go after --: harness matrix -- {option} …",
     ("up", NO_PROGRAM): "only starts the database: start your program after",
     ("up", NO_WORKLOAD): "runs no workload: use `harness run --driver`",
-    ("shrink", STORED): "takes the system from a stored run",
-    ("shrink", NOT_SIMULATED): "a stored run, which must be simulated",
-    ("check", STORED): "reads stored histories and contacts no system",
+    ("shrink", STORED): "reads the target from a stored simulated run",
+    ("shrink", NOT_SIMULATED): "pass the run folder of a `harness run --env simulated`",
+    ("check", STORED): "reads stored histories and does not contact a database",
 }
 EXPECTED = {
     (command, option): cell

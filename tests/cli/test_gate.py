@@ -274,7 +274,7 @@ def test_runs_are_repeated_until_one_is_invalid(capsys: pytest.CaptureFixture[st
     [
         (["--baseline", "none.toml"], "--baseline: cannot read none.toml: No such file"),
         (["--baseline", "bad.toml"], "--baseline bad.toml: Object contains unknown field `clam`"),
-        (["--require-fault", "kill"], "--require-fault kill: give a fault and a number"),
+        (["--require-fault", "kill"], "--require-fault kill: expected FAULT=N"),
         (["--summary", "no/s.md"], "--summary: no such folder: no"),
     ],
 )

@@ -128,7 +128,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     given = ["--target", "falling:Fragile", "--env", "simulated", "--workload", "set",
              "--nemesis", "none", "--nodes", "3", "--time-limit", "4", "--rate", "50"]  # fmt: skip
     assert run_command(["hunt", *given, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
-    assert "a process ended by itself in 1 run" in capsys.readouterr().out
+    assert "a process exited unexpectedly in 1 run" in capsys.readouterr().out
     (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
     assert "n3 ended by itself" in report.read_text()
 
@@ -138,9 +138,9 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     [
         (["--target", "mars"], "unknown target 'mars'"),
         (["--target", "memorydb", "--bug", "no-such-bug", "--runs", "1"], "--bug no-such-bug"),
-        (["--resume"], "no hunt has begun in results/hunt"),
+        (["--resume"], "no hunt found in results/hunt"),
         (["--resume", "."], "can't read hunt.json"),
-        (["--resume", "--workload", "set"], "leave out --workload"),
+        (["--resume", "--workload", "set"], "remove --workload"),
         (["--runs", "0"], "--runs"),
     ],
 )

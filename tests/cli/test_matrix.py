@@ -64,8 +64,8 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
     code = run_command(["matrix", "--target", "memorydb", "--workload", "mine:Dies", "--junit",
                         "j.xml", "--", *options])  # fmt: skip
     assert code == 255
-    assert "it was ended by SIGKILL" in capsys.readouterr().err
-    assert "it was ended by SIGKILL" in (folder / "j.xml").read_text()
+    assert "the run was killed by SIGKILL" in capsys.readouterr().err
+    assert "the run was killed by SIGKILL" in (folder / "j.xml").read_text()
 
 
 @pytest.mark.real
@@ -132,15 +132,15 @@ def test_what_does_not_run_is_told(folder: Path, capsys: pytest.CaptureFixture[s
     ("args", "message"),
     [
         (["matrix", "--file", "no.toml"], "--file: cannot read no.toml: No such file"),
-        (["matrix", "--file", "m.toml", "--seeds", "2"], "--file says what to combine"),
-        (["matrix", "--", "--test-count", "2"], "--test-count: it is for the whole matrix"),
-        (["matrix", "--", "--quiet"], "--json or --quiet: it is for the whole matrix"),
-        (["matrix", "--", "--help"], "give options of the runs"),
+        (["matrix", "--file", "m.toml", "--seeds", "2"], "--file defines the combinations"),
+        (["matrix", "--", "--test-count", "2"], "--test-count applies to the whole matrix"),
+        (["matrix", "--", "--quiet"], "--json or --quiet applies to the whole matrix"),
+        (["matrix", "--", "--help"], "options that can follow --"),
         (["matrix", "--", "--time-limt", "2"], "--time-limt"),
         (["matrix", "--file", "none.toml"], "`int` >= 1"),
         (["matrix", "--file", "empty.toml"], "length >= 1"),
         (["matrix", "--summary", "."], "--summary .: give a file, not a folder"),
-        (["run", "--nemesis", "kill", "--nemesis", "pause"], "name them in one, as in"),
+        (["run", "--nemesis", "kill", "--nemesis", "pause"], "pass one list, such as"),
         (["run", "--require-fault", "partiton=1"], "did you mean"),
         (["compare", ".", "."], ". contains no run"),
     ],
@@ -189,7 +189,7 @@ def test_an_interrupted_matrix_goes_on_where_it_was(
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (None, "no matrix: can't read matrix.json: No such file"),
+        (None, "cannot read matrix.json: No such file"),
         ("{", "does not describe a matrix"),
         ('{"format": 2, "matrices": [], "runs": []}', "format 2): update harness"),
         ('{"matrices": [{}], "runs": []}', "has 0 runs for 1 cells"),
@@ -208,6 +208,6 @@ def test_nothing_else_is_said_of_a_matrix_that_goes_on(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["matrix", "--resume"]) == 254
-    assert "no matrix has begun in results/matrix" in capsys.readouterr().err
+    assert "no matrix found in results/matrix" in capsys.readouterr().err
     assert run_command(["matrix", "--resume", ".", "--workload", "set"]) == 254
-    assert "leave out what to combine" in capsys.readouterr().err
+    assert "reuses the original options" in capsys.readouterr().err

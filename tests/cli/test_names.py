@@ -36,7 +36,7 @@ def test_a_misspelt_name_gets_a_guess(
 
 def test_the_file_of_a_class_is_answered_by_its_module(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["run", "--target", "./mine.py:Server"]) == 254
-    assert "give the module, as in mine:Server" in capsys.readouterr().err
+    assert "pass a module, not a file: mine:Server" in capsys.readouterr().err
 
 
 def complete(monkeypatch: pytest.MonkeyPatch, shell: str, line: str) -> int:

@@ -121,7 +121,10 @@ def test_a_number_of_nodes_replaces_what_was_given_before(
     """A script may append the options of its caller to its own."""
     spec, _ = parsed([word for each in given.split() for word in ("--nodes", each)])
     assert (spec.nodes, spec.addresses) == (nodes, addresses)
-    assert capfd.readouterr().err == f"harness: --nodes is given {times} times: the last counts\n"
+    assert (
+        capfd.readouterr().err
+        == f"harness: --nodes was passed {times} times; using the last value\n"
+    )
 
 
 def test_an_option_that_is_given_twice_is_told(capfd: pytest.CaptureFixture[str]) -> None:
@@ -132,15 +135,15 @@ def test_an_option_that_is_given_twice_is_told(capfd: pytest.CaptureFixture[str]
     assert spec.time_limit_s == 60
     assert spec.options == {"a": "3", "b": "2"}
     assert capfd.readouterr().err.splitlines() == [
-        "harness: --time-limit is given 2 times: the last counts",
-        "harness: --option a is given 2 times: the last counts",
+        "harness: --time-limit was passed 2 times; using the last value",
+        "harness: --option a was passed 2 times; using the last value",
     ]
 
 
 def test_an_option_in_milliseconds_may_have_a_unit() -> None:
     words = ["--option", "lease-ms=1.5s", "--option", "backoff-ms=700", "--option", "a=2s"]
     assert parsed(words)[0].options == {"lease-ms": "1500", "backoff-ms": "700", "a": "2s"}
-    with pytest.raises(UsageError, match=r"lease-ms=0\.5: give whole milliseconds"):
+    with pytest.raises(UsageError, match=r"lease-ms=0\.5: expected a whole number"):
         parsed(["--option", "lease-ms=0.5"])
 
 
@@ -159,8 +162,8 @@ def test_all_commands_tell_it() -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("bench --seconds 10ms", "--seconds 10ms: give 0.1s or more"),
-        ("check x --model register --seconds 0", "--seconds 0: give 0.001s or more"),
+        ("bench --seconds 10ms", "--seconds 10ms: must be at least 0.1s"),
+        ("check x --model register --seconds 0", "--seconds 0: must be at least 0.001s"),
         ("selftest --budget soon", "--budget soon: expected a duration such as 30s"),
     ],
 )
@@ -174,5 +177,5 @@ def test_times_of_other_commands_are_read_alike(
 def test_other_commands_tell_it_too(capfd: pytest.CaptureFixture[str]) -> None:
     assert run_command(["serve", "--port", "1", "--port", "2", "--results", "/no/where"]) == 254
     told, refused = capfd.readouterr().err.splitlines()
-    assert told == "harness: --port is given 2 times: the last counts"
+    assert told == "harness: --port was passed 2 times; using the last value"
     assert "no such folder" in refused

@@ -60,7 +60,7 @@ def test_an_installed_environment_has_options_that_no_central_file_knows(install
     assert Run(installed / "results" / "latest").read_record().command == stored["command"]
     ran = harness(installed, "run", "--racks", "a,b", "--nodes", "5")
     assert (ran.returncode, ran.stderr) == (
-        254, "harness: --nodes: with --racks each rack is a node: leave it out\n"
+        254, "harness: --racks already sets the number of nodes, one per rack: remove --nodes\n"
     )  # fmt: skip
     ran = harness(installed, "run", "--racks", "a,b", "--env", "local")
     assert ran.stderr == "harness: --racks is not an option of --env local\n"
@@ -97,15 +97,15 @@ def test_the_command_line_has_the_declared_options() -> None:
 
 
 WRONG = {
-    "tests.extensions.racks_options:OPTIONS": "racks has --racks, too",
-    "made('given')": "Place has given, too",
-    "made('no-field')": "'no-field' can't be the name of a field",
-    "made('zone', flag='zone')": "'zone' can't be a flag: begin it with --",
-    "made('zone', kind='number')": "--zone: 'number' is none of text, names, switch",
-    "made('zone'), made('zone')": "another option has --zone, too",
+    "tests.extensions.racks_options:OPTIONS": "--racks is already used by racks",
+    "made('given')": "given is already used by Place",
+    "made('no-field')": "'no-field' is not a valid option name",
+    "made('zone', flag='zone')": "'zone' is not a valid flag: it must start with --",
+    "made('zone', kind='number')": "--zone: 'number' is not one of text, names, switch",
+    "made('zone'), made('zone')": "--zone is already used by another option",
     "tests.extensions.racks_options:NONE": "has no attribute 'NONE'",
     "tests.extensions.racks_options:__doc__": "'str' object has no attribute 'name'",
-    "tests.extensions.racks:OPTIONS": "can't load the option 'wrong8': ",
+    "tests.extensions.racks:OPTIONS": "cannot load the option 'wrong8': ",
 }
 
 
@@ -120,7 +120,7 @@ def test_wrong_declarations_break_no_command(installed: Path) -> None:
     ran = harness(installed, "run", "--help")
     assert "--racks" in ran.stdout
     for i, (line, why) in enumerate(zip(ran.stderr.splitlines(), WRONG.values(), strict=True)):
-        assert line.startswith(f"warning: the options of wrong{i} are left out: ")
+        assert line.startswith(f"warning: ignoring the options of wrong{i}: ")
         assert why in line
 
 

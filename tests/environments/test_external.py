@@ -201,7 +201,7 @@ def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
     servers.clients[0].config_set("requirepass", "word")
     code, line = refused("--nodes", primary)
     assert code == 253
-    assert "n1 refuses the login (Authentication required): give the password by HAR" in line
+    assert "n1 rejected the login (Authentication required): set the password with HAR" in line
 
 
 def test_a_fault_between_clients_and_a_server_with_tls_is_not_refused_for_the_proxys_name() -> None:

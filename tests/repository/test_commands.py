@@ -246,7 +246,7 @@ def follow(reader: Reader, block: Block, time_limit: str) -> bool:
         elif command.startswith(("harness hunt", "harness matrix")):
             # On real servers, the random faults of a hunt may have no effect within a second.
             assert code in ((0, 2) if "hunt --target redis " in f"{command} " else (0,)), failure
-            assert re.search(r"^all (of it|runs) ", reader.output, re.MULTILINE), failure
+            assert re.search(r"^(report|all runs) ", reader.output, re.MULTILINE), failure
             assert "error" not in reader.output, failure
         elif command.startswith("harness selftest"):  # a short hunt may miss a bug
             assert code in (0, 1), failure

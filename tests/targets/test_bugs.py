@@ -149,7 +149,7 @@ def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
     outcome = hunt(scripted_hunt)
     assert (outcome.found, outcome.accused, outcome.hits) == (False, True, 0)
-    assert "invalid, but not by the bug: harness run " in row(outcome)
+    assert "invalid for a reason other than the bug: harness run " in row(outcome)
 
 
 def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effects(

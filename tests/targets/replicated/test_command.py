@@ -150,7 +150,7 @@ def test_a_server_that_wants_a_password_is_not_waited_for(
     command = f"{redis_server} --port {{port}} --requirepass word {follows}"
     ran = harness(tmp_path, "--command", command)
     assert (ran.code, ran.out) == (253, "")
-    assert ran.err.splitlines()[-1].startswith("harness: n1 refuses the login (")
+    assert ran.err.splitlines()[-1].startswith("harness: n1 rejected the login (")
 
 
 @pytest.mark.real

@@ -1,0 +1,138 @@
+"""The layout of help: `-h` fits on one screen, and `--help` has every option, in groups.
+
+cloup has option groups, too, but no short form of the help. Its groups belong to the declaration
+of an option, whereas commands here share options and group them differently.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import textwrap
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+Row = tuple[str, str]  # a term, such as `--seed N`, and its description
+
+UNGROUPED: Final = "Other options"
+TERM_MAX: Final = 24  # columns; the description of a longer term starts on the next line
+_REMARK: Final = re.compile(r"\s+(\[(?:default|env var|required|\S*[<>]=).*\])$")
+
+
+def wrapped(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
+    """Return text as lines with these prefixes. Flags and names are never split at a hyphen."""
+    glued = " ".join(text.split()).replace("[default: ", "[default:\0")
+    lines = textwrap.wrap(
+        glued, width, initial_indent=first, subsequent_indent=first if others is None else others,
+        break_long_words=False, break_on_hyphens=False,
+    )  # fmt: skip
+    return [line.replace("[default:\0", "[default: ") for line in lines]
+
+
+def columns(rows: Sequence[Row], width: int) -> list[str]:
+    """Return indented terms, each with its description in a second column."""
+    term_width = max((len(term) for term, _ in rows if len(term) <= TERM_MAX), default=4)
+    indent = " " * (term_width + 4)
+    lines = []
+    for term, text in rows:
+        if len(term) <= term_width and text.strip():
+            lines += wrapped(text, width, f"  {term:{term_width}}  ", indent)
+        else:
+            lines += [f"  {term}", *wrapped(text, width, indent)]
+    return lines
+
+
+def section(title: str, lines: Iterable[str]) -> list[str]:
+    return ["", click.style(f"{title}:", bold=True), *lines]
+
+
+def _print_short_help(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
+    if wanted and not ctx.resilient_parsing:
+        assert isinstance(ctx.command, GroupedHelp)
+        click.echo("\n".join(ctx.command.help_lines(ctx, short=True)), color=ctx.color)
+        ctx.exit()
+
+
+_SHORT_HELP: Final = click.Option(
+    ["-h"], is_flag=True, is_eager=True, expose_value=False, callback=_print_short_help,
+    help="Show a one-screen summary.",
+)  # fmt: skip
+
+
+class GroupedHelp(click.Command):
+    """A command whose help has groups of options and ends with examples.
+
+    Attributes:
+        groups: The flags of each group, separated by spaces, by its title. `-h` shows the first
+            group, with the first sentence about each option. Flags that the command lacks are
+            skipped, so commands can share groups. A command with few options needs no groups.
+        examples: Command lines, by a sentence that says what each does.
+    """
+
+    def __init__(
+        self,
+        *args: Any,
+        groups: Mapping[str, str] | None = None,
+        examples: Mapping[str, str] | None = None,
+        **kwargs: Any,
+    ) -> None:
+        super().__init__(*args, **kwargs)
+        self.groups = groups or {}
+        self.examples = examples or {}
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        return [*super().get_params(ctx), _SHORT_HELP]
+
+    def grouped_options(self) -> dict[str, list[click.Option]]:
+        """Return the options by the title of their group; the first group that lists one has it."""
+        left = [each for each in self.params if isinstance(each, click.Option) and not each.hidden]
+        found = {}
+        for title, flags in self.groups.items():
+            found[title] = [each for flag in flags.split() for each in left if flag in each.opts]
+            left = [each for each in left if each not in found[title]]
+        found[UNGROUPED if self.groups else "Options"] = left
+        return {title: options for title, options in found.items() if options}
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        formatter.write("\n".join(self.help_lines(ctx, short=False)))
+
+    def help_lines(self, ctx: click.Context, *, short: bool) -> list[str]:
+        """Return the text of `-h` if `short`, otherwise that of `--help`."""
+        width = ctx.make_formatter().width
+        usage = " ".join([ctx.command_path, *self.collect_usage_pieces(ctx)])
+        lines = [f"{click.style('Usage:', bold=True)} {usage}"]
+        paragraphs = inspect.cleandoc(self.help or "").split("\n\n")
+        for paragraph in paragraphs[:1] if short else paragraphs:
+            lines += ["", *wrapped(paragraph, width)]
+        for title, rows in self.sections(ctx, short=short).items():
+            lines += section(title, columns(rows, width))
+        examples = []
+        for purpose, command in self.examples.items():
+            examples += [*([] if short else wrapped(purpose, width, "  # ")), f"  {command}"]
+        return lines + (section("Examples", examples) if examples else [])
+
+    def sections(self, ctx: click.Context, *, short: bool) -> dict[str, list[Row]]:
+        """Return the rows between the description and the examples, by their title."""
+        grouped = self.grouped_options() or {"Options": []}
+        titles = list(grouped)[:1] if short else list(grouped)
+        rows = {title: [_row(each, ctx, short) for each in grouped[title]] for title in titles}
+        if short:
+            everything = "all options" if len(grouped) > 1 else "the full help"
+            rows[titles[0]].append(("--help", f"Show {everything}."))
+        else:
+            rows[titles[-1]].append(("-h, --help", "Show a one-screen summary, or this text."))
+        return rows
+
+
+def _row(option: click.Option, ctx: click.Context, short: bool) -> Row:
+    record = option.get_help_record(ctx)
+    assert record is not None, "hidden options are in no group"
+    term, text = record
+    if not short:
+        return term, text
+    description, *remarks = _REMARK.split(text)
+    sentence = re.split(r"(?<=\.) ", description, maxsplit=1)[0]
+    default = re.match(r"\[default: [^;\]]*", "".join(remarks))
+    return term, f"{sentence} {default[0]}]" if default else sentence

@@ -1,0 +1,154 @@
+"""Freeze the command lines in the documents of a release, and what that release made of them:
+
+    cd TREE && its/bin/python path/to/command_lines.py RELEASE
+
+TREE is a checkout of the release, and its Python has that release installed. The result goes to
+`command-lines-RELEASE.json`, beside this file. `meaning` works with every release and with today's
+code, and never runs a command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import io
+import json
+import re
+import shlex
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NoReturn
+from unittest import mock
+
+import click
+import msgspec
+
+from harness.cli import cli
+
+# Files that the documents ask the reader to write, and that are read before a run starts.
+FILES = {
+    "known.toml": '[[known]]\nclaim = "set"\n',
+    "matrix.toml": '[[matrix]]\ntargets = ["redis", "valkey"]\nnemeses = ["kill"]\nseeds = 2\n',
+    "rows.json": '{"x": 10}',
+}
+FOLDERS = ("results/matrix/BEFORE", "results/matrix/AFTER", "A", "B", "RUN")
+CALL = re.compile(r"(?:^|[ /(])harness ([a-z]+\b(?:[^)'\"`|;>&#]|'[^']*'|\"[^\"]*\")*)")
+
+
+class Reached(BaseException):
+    """Stops a command where it would start something. The argument is what it would start."""
+
+
+def documented(root: Path) -> Iterator[str]:
+    """Yield the arguments of each `harness` command in shell blocks and in inline code."""
+    for path in sorted(root.rglob("*.md")):
+        text = path.read_text()
+        blocks = re.findall(r"^ *```(\w*)\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)
+        prose = re.sub(r"^ *```.*?^ *```$", "", text, flags=re.MULTILINE | re.DOTALL)
+        lines = [" ".join(code.split()) for code in re.findall(r"`([^`]+)`", prose)]
+        for language, block in blocks:
+            for line in block.replace("\\\n", " ").splitlines():
+                is_code = language in ("sh", "bash", "shell", "yaml")
+                if is_code or re.match(
+                    r"(\$|again|replay)? *(\S*/)?harness [a-z]+ (--|\S*/)", line
+                ):
+                    lines.append(line.partition(" # ")[0])
+        for line in lines:
+            for call in [] if line.lstrip().startswith("#") else CALL.findall(line):
+                # The modules that the pages ask the reader to write are in tests/extensions.
+                complete = re.sub(
+                    r"(--(?:target|env)) (\w+:[A-Z])", r"\1 tests.extensions.\2", call
+                )
+                yield shlex.join(shlex.split(complete))
+
+
+def meaning(arguments: list[str]) -> dict[str, Any]:
+    """Return the specifications of the runs that a command line starts, under "specs", and the
+    values of its other options, by flag. The working directory needs `write_files`."""
+    name, *options = arguments
+    group = cli.make_context("harness", [name])
+    command = cli.get_command(group, name)
+    if command is None:
+        raise click.UsageError(f"no such command: {name}")
+    with command.make_context(name, options, parent=group) as context:
+        values = {
+            max(each.opts, key=len).lstrip("-").replace("_", "-"): context.params[each.name]
+            for each in command.params
+            if each.name in context.params
+        }
+        if name in ("run", "hunt", "up", "matrix") and values.get("resume") is None:
+            own = ("test-count", "repeat", "junit", "baseline", "results", "jobs", "at-once",
+                   "scheduler", "name", "reuse", "json", "allow-unknown", "trace")  # fmt: skip
+            values = {flag: values[flag] for flag in own if flag in values} | _started(context)
+    found: dict[str, Any] = json.loads(json.dumps(values, default=str))
+    return found
+
+
+def _started(context: click.Context) -> dict[str, Any]:
+    """Run a command up to the call that would start something, and return what that is."""
+
+    def stop(*arguments: Any, **_: Any) -> NoReturn:
+        raise Reached(arguments)
+
+    def refuse(*_: object, **__: object) -> NoReturn:
+        raise AssertionError("resolving a command must not start or contact anything")
+
+    name = context.info_name
+    module = importlib.import_module(context.command.callback.__module__)
+    boundary = {"run": "_run_one", "hunt": "_hunt", "up": "start", "matrix": "_run_all"}[name]
+    with contextlib.ExitStack() as stack:
+        for outside in ("socket.getaddrinfo", "socket.socket.connect", "subprocess.Popen"):
+            stack.enter_context(mock.patch(outside, refuse))
+        stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+        stack.enter_context(mock.patch("secrets.randbelow", return_value=1))
+        boundary = boundary if hasattr(module, boundary) else "run_one"  # in release 0.1
+        stack.enter_context(mock.patch.object(module, boundary, stop))
+        if hasattr(module, "workers"):
+            stack.enter_context(mock.patch.object(module, "workers"))
+        try:
+            context.command.invoke(context)
+        except Reached as reached:
+            first, second, *_ = reached.args[0]
+        else:
+            raise AssertionError(f"harness {name} started nothing")
+    if name == "matrix":
+        runs = [cell.argv(Path("results")) for cell in getattr(first, "cells", first)]
+        return {"specs": [meaning(argv[argv.index("run") :])["specs"][0] for argv in runs]}
+    if name == "hunt":
+        asked = msgspec.to_builtins(first.asked)
+        return {"specs": [asked.pop("spec")], **asked}
+    return {"specs": [msgspec.to_builtins(second if name == "up" else first)]}
+
+
+def write_files(folder: Path) -> None:
+    for name, text in FILES.items():
+        (folder / name).write_text(text)
+    for name in FOLDERS:
+        (folder / name).mkdir(parents=True)
+
+
+def main(release: str) -> None:
+    root = Path.cwd()
+    rows = {}
+    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
+        write_files(Path(folder))
+        (default,) = meaning(["run"])["specs"]
+        for line in sorted(set(documented(root))):
+            try:
+                rows[line] = found = meaning(shlex.split(line))
+            except Exception as e:  # a fragment, or a line with placeholders
+                print(f"the release itself rejects: harness {line}: {e!r}")
+                continue
+            for spec in found.get("specs", ()):
+                for field in [field for field in spec if spec[field] == default[field]]:
+                    del spec[field]
+    lines = ",\n".join(f"{json.dumps(line)}: {json.dumps(found)}" for line, found in rows.items())
+    text = f'{{"default spec": {json.dumps(default)},\n"lines": {{\n{lines}\n}}}}\n'
+    Path(__file__).with_name(f"command-lines-{release}.json").write_text(text)
+    print(f"{len(rows)} command lines")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
