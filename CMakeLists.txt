@@ -17,7 +17,8 @@ nanobind_add_module(_core NB_STATIC NOMINSIZE harness/native/module.cpp
   harness/native/scanned.cpp harness/native/transactions.cpp)
 if(HARNESS_STRICT)
   # -Wrestrict: GCC 12 reports string concatenations that are correct (its bug 105651).
-  target_compile_options(_core PRIVATE -Wall -Wextra -Werror -Wno-restrict)
+  target_compile_options(_core PRIVATE -Wall -Wextra -Werror
+    $<$<CXX_COMPILER_ID:GNU>:-Wno-restrict>)
 endif()
 install(TARGETS _core LIBRARY DESTINATION harness/native)
 

@@ -1,9 +1,9 @@
 // Groups rows by key, in order: a counting sort, by several threads if there are many rows.
 #pragma once
 #include <memory>
-#include <thread>
 
 #include "history.hpp"
+#include "threads.hpp"
 
 namespace harness {
 
@@ -53,8 +53,8 @@ class Grouped {
 
   template <typename Act>
   static void in_parts(size_t parts, Act act) {
-    std::vector<std::jthread> others;
-    for (size_t part = 1; part < parts; part++) others.emplace_back(act, part);
+    ThreadGroup others;
+    for (size_t part = 1; part < parts; part++) others.start(act, part);
     act(0);
   }
 };

@@ -11,6 +11,7 @@
 
 #include "grouped.hpp"
 #include "search.hpp"
+#include "threads.hpp"
 #include "zones.hpp"
 
 namespace harness {
@@ -290,8 +291,8 @@ class Keys {
       running--;
       done.notify_one();
     };
-    std::vector<std::jthread> pool;
-    for (size_t i = 0; i < threads; i++) pool.emplace_back(work);
+    ThreadGroup pool;
+    for (size_t i = 0; i < threads; i++) pool.start(work);
     std::unique_lock lock(mutex);
     while (running > 0) {
       done.wait_for(lock, std::chrono::milliseconds(50));
@@ -308,7 +309,7 @@ class Keys {
       lock.lock();
     }
     lock.unlock();
-    pool.clear();
+    pool.join();
     if (failed) std::rethrow_exception(failed);
     if (first) return;
     for (size_t at = refuted + 1; at < open.size(); at++) verdicts_[open[at]] = before[open[at]];

@@ -75,7 +75,7 @@ class TextSteps {
   }
 
  private:
-  Values values_;
+  Values values_{};  // before `found_`, whose initializer uses it
   RecordedSteps found_;
   Json json_{""};
   std::vector<Token> list_;

@@ -5,9 +5,11 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import sysconfig
 from collections.abc import Sequence
 from pathlib import Path
 
+import nanobind
 import pytest
 
 from tests.conftest import require
@@ -59,3 +61,17 @@ def test_the_core(
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert done.returncode == 0, (done.stdout + done.stderr)[-3000:]
     assert re.search(r"test cases: +[1-9]\d* \| +\d+ passed \| 0 failed", done.stdout), done.stdout
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(900)
+def test_the_core_compiles_with_an_old_libcxx() -> None:
+    """Xcode 16 has the libc++ of LLVM 17 or 18, which lacks parts of C++20. Version 16 is older."""
+    require(shutil.which("clang++-16"), "no Clang 16: apt install clang-16 libc++-16-dev")
+    includes = [
+        f"-isystem{each}" for each in (nanobind.include_dir(), sysconfig.get_path("include"))
+    ]
+    sources = sorted(ROOT.glob("harness/native/*.cpp"))
+    argv = ["clang++-16", "-std=c++20", "-stdlib=libc++", "-fsyntax-only", "-Wall", "-Werror"]
+    done = subprocess.run([*argv, *includes, *sources], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-3000:]
