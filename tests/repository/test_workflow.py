@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 import shutil
 import xml.etree.ElementTree as ET
 from pathlib import Path
@@ -82,15 +81,16 @@ def test_the_action_of_this_repository(tmp_path: Path, wheel: Path) -> None:
     clean = system(tmp_path / "system", wheel)
     shutil.copy(wheel, clean.home)
     given = {"run": "--target redis --time-limit 2 --option save=''", "package": wheel.name}
+    runner = {"RUNNER_TEMP": "/tmp", "GITHUB_PATH": "/root/path", "PATH": "/usr/bin:/bin"}
     for step in yaml.safe_load((ROOT / "action.yml").read_text())["runs"]["steps"]:
         env = {
             name: re.sub(r"\$\{\{ inputs\.(\w+) \}\}", lambda m: given[m[1]], value)
             for name, value in step["env"].items()
         }
-        script = step["run"]
-        if step["shell"] == "python":
-            script = f"python3 -c {shlex.quote(script)}"
-        ran = clean.run(script, env=env)
+        ran = clean.run(step["run"], env=runner | env)
         assert ran.returncode == 0, ran.stdout[-3000:] + ran.stderr[-3000:]
+        runner["PATH"] = ":".join([*(clean.home / "path").read_text().split(), "/usr/bin:/bin"])
+    later = clean.run("harness --version && which python3", env=runner)
+    assert later.stdout.endswith("\n/usr/bin/python3\n"), "later steps keep their Python"
     assert ran.stdout.startswith("valid  redis register")
     assert (clean.home / "harness.xml").exists()
