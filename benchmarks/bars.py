@@ -30,13 +30,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-# Ratios, each with the commit that had it, by `python benchmarks/bars.py --rounds 15`. The Python
+# Ratios, each with the release or commit that had it, by `python benchmarks/bars.py --rounds 15`. The Python
 # of an earlier release can run this file, too, with `--only`, as parts import what they measure.
 FIGURES = {
     "GET": (1.1, "d13a406"),
     "SET": (2.5, "d13a406"),
     "GET, pipelined": (0.84, "d13a406"),
-    "SET, pipelined": (6.9, "d120ed1"),
+    "SET, pipelined": (6.9, "0.1"),
     "simulated run": (10.8, "3c86ee4"),
     "judging it": (1.2, "3c86ee4"),
     "register": (0.79, "3c86ee4"),

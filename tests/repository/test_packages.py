@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -14,7 +15,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".so"}
 SOURCES = SUFFIXES - {".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
-TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "pyproject.toml"}
+TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "SECURITY.md",
+             "pyproject.toml"}  # fmt: skip
 
 pytestmark = pytest.mark.build
 
@@ -34,7 +36,7 @@ def test_the_sdist_contains_only_the_sources(built: Path) -> None:
     with tarfile.open(path) as archive:
         names = [n.partition("/")[2] for n in archive.getnames()]
     top = packages([name for name in names if name])
-    assert top.keys() == TOP_FILES | {"consistency_harness", "harness", "targets"}
+    assert top.keys() == TOP_FILES | {"consistency_harness", "docs", "harness", "targets"}
     assert top["harness"] == SOURCES
     assert top["targets"] == {".py", ".lua"}
 
@@ -44,7 +46,10 @@ def test_the_wheel_contains_only_the_packages(built: Path) -> None:
     (path,) = built.glob("*.whl")
     with zipfile.ZipFile(path) as archive:
         names = archive.namelist()
-    (info,) = {name.partition("/")[0] for name in names if ".dist-info/" in name}
+        (info,) = {name.partition("/")[0] for name in names if ".dist-info/" in name}
+        links = re.findall(r"\]\(([^)]+)\)", archive.read(f"{info}/METADATA").decode())
+    assert links
+    assert [link for link in links if not link.startswith("https://")] == []
     top = packages(names)
     assert top.keys() == {"consistency_harness", "harness", "targets", info}
     assert top["harness"] == SUFFIXES

@@ -16,6 +16,7 @@ import click
 from harness.cli.commands import COMMANDS, cli
 from harness.clients import DEFINITE_CODES
 from harness.registry import load, names
+from targets.memorydb_py.node.commands.information import VERSION
 from tests.conftest import files_of, require
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -98,6 +99,10 @@ def test_entry_points_are_those_of_the_project_file() -> None:
         assert found == entries
         for each in entries:
             assert load(group, each).__doc__
+
+
+def test_the_reference_reports_the_version_of_the_package() -> None:
+    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == VERSION
 
 
 def command_of(name: str) -> click.Command:
