@@ -18,7 +18,9 @@ Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
 UNGROUPED: Final = "Other options"
 TERM_MAX: Final = 24  # columns; the description of a longer term starts on the next line
-_REMARK: Final = re.compile(r"\s+(\[(?:default|env var|required|\S*[<>]=).*\])$")
+_REMARK: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
+# click appends the range of a number as a formula, such as `x>=1`. An error names it when needed.
+_RANGE: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
 
 
 def wrapped(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
@@ -122,14 +124,15 @@ class GroupedHelp(click.Command):
             everything = "all options" if len(grouped) > 1 else "the full help"
             rows[titles[0]].append(("--help", f"Show {everything}."))
         else:
-            rows[titles[-1]].append(("-h, --help", "Show a one-screen summary, or this text."))
+            last = rows.setdefault("Help" if self.groups else "Options", [])
+            last.append(("-h, --help", "Show a one-screen summary (-h) or this text (--help)."))
         return rows
 
 
 def _row(option: click.Option, ctx: click.Context, short: bool) -> Row:
     record = option.get_help_record(ctx)
     assert record is not None, "hidden options are in no group"
-    term, text = record
+    term, text = record[0], _RANGE.sub("", record[1])
     if not short:
         return term, text
     description, *remarks = _REMARK.split(text)

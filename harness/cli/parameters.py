@@ -138,7 +138,7 @@ class Command(GroupedHelp):
         grouped = self.grouped_options().values()
         flags = [flag for group in grouped for option in group for flag in option.opts]
         flags += [*self.refused, "--help"]
-        meanings = {}
+        meanings: dict[str, str] = {}
         for family in map(str.split, SYNONYMS):
             if own := [flag for flag in flags if flag in family]:
                 meanings |= dict.fromkeys(family, own[0])
