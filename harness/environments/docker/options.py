@@ -10,21 +10,23 @@ ATTACHED = {"": "docker-attached", "docker": "docker-attached"}
 OPTIONS = (
     Option(
         name="image",
-        help="Docker: image with the server, by name or as a tar file.  [default: made from this "
-        "machine's server]",
+        help="Docker image that contains the server: an image name, or a tar file from `docker "
+        "save`.  [default: an image built from this machine's server]",
+        metavar="IMAGE",
         environments=("docker",),
         means={"": "docker"},
     ),
     Option(
         name="compose_project",
-        help="Docker: containers of this project.",
+        help="Test the running containers of this Docker Compose project.",
+        metavar="PROJECT",
         environments=("docker-attached",),
         means=ATTACHED,
     ),
     Option(
         name="labels",
         flag="--label",
-        help="Docker: containers with this label.",
+        help="Test the running Docker containers that have this label. Can be repeated.",
         metavar="K=V",
         several=True,
         environments=("docker-attached",),
