@@ -26,6 +26,7 @@ class ControlPath:
         self._keep = keep
         self._credentials = credentials
         self._connections: dict[str, RedisConnection] = {}
+        self._last_errors: dict[str, str] = {}  # by node, while its queries fail
 
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
         """Return a node's reply to a command. Raises `EnvironmentFailed` if there is none in time;
@@ -55,9 +56,12 @@ class ControlPath:
             if isinstance(cause, rx.AuthenticationError):
                 raise LoginRefused.by(node, cause) from e
             why = str(e) or f"nothing came within {timeout_s:g} s"
+            connected = not isinstance(e, ConnectFailed)
+            self._last_errors[node] = f"{commands[0][0]}: {why}" if connected else why
             had_none = len(commands) == 1 and isinstance(e, ConnectFailed | rx.ResponseError)
             kind = NotDone if had_none else EnvironmentFailed
             raise kind(f"{node} did not answer {commands[0][0]}: {why}") from e
+        self._last_errors.pop(node, None)
         unused: RedisConnection | None = connection
         if self._keep:
             unused, self._connections[node] = self._connections.get(node), connection
@@ -91,13 +95,17 @@ class ControlPath:
         self, node: str, condition: Callable[[str], Awaitable[bool]], what: str, timeout_s: float
     ) -> None:
         """Wait until a condition is met for a node. Raises `EnvironmentFailed` if the node ends, or
-        if it is not met in time; `what`: the predicate of that error, "does not answer"."""
+        if it is not met in time. `what` completes that error's sentence about the node, as in "is
+        not ready"; the error also says why the last query of the node failed, if it did."""
         deadline = self._env.now() + int(timeout_s * 1e9)
+        self._last_errors.pop(node, None)
         while not await condition(node):
             if await self._env.state(node) == "dead":
-                raise EnvironmentFailed(f"{node} ended: {await self._env.log_tail(node)}")
+                raise EnvironmentFailed(f"{node} exited: {await self._env.log_tail(node)}")
             if self._env.now() > deadline:
-                raise EnvironmentFailed(f"{node} {what} after {timeout_s:.0f} s")
+                error = self._last_errors.get(node)
+                why = "" if error is None else f"; last error: {error}"
+                raise EnvironmentFailed(f"{node} {what} after {timeout_s:.0f} s{why}")
             await asyncio.sleep(POLL_S)
 
     async def answers(self, node: str) -> bool:
@@ -106,7 +114,10 @@ class ControlPath:
             replies.role(await self.ask(node, "ROLE", timeout_s=1.0))
         except LoginRefused:
             raise
-        except (EnvironmentFailed, WrongReply):
+        except WrongReply as e:
+            self._last_errors[node] = str(e)
+            return False
+        except EnvironmentFailed:
             return False
         return True
 

@@ -195,7 +195,7 @@ def test_an_application_gets_the_variables_that_it_asks_for() -> None:
         "CACHE": "redis://127.0.0.1:7000/1", "AT": "127.0.0.1 7000 {}",
     }  # fmt: skip
     for text in ("{sentinels}", "{", "{0}", "{port.x}"):
-        with pytest.raises(UsageError, match="a value may have"):
+        with pytest.raises(UsageError, match="available placeholders"):
             variables(made, made, {"CACHE": text})
 
 

@@ -84,7 +84,7 @@ def test_a_process_may_end_while_the_primaries_change(tmp_path, monkeypatch, kil
     run.spec.client_processes = 2
     run.target.topology.side_effect = (SimpleNamespace(shards=[n]) for n in itertools.count())
     if killed:
-        with pytest.raises(EnvironmentFailed, match="it was killed"):
+        with pytest.raises(EnvironmentFailed, match="the process was killed"):
             asyncio.run(scenario())
     else:
         asyncio.run(scenario())
@@ -114,8 +114,8 @@ def test_they_end_with_the_harness(tmp_path: Path, ending: signal.Signals) -> No
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
-        ({"environment": "simulated", "target": "memorydb"}, "a simulation is one process"),
-        ({"workload": "queue"}, "the clients of queue share what they know"),
+        ({"environment": "simulated", "target": "memorydb"}, "which runs in a single process"),
+        ({"workload": "queue"}, "workload queue, whose clients share state"),
         ({"concurrency": 1}, "between 1 and --concurrency"),
     ],
 )

@@ -230,12 +230,14 @@ def test_nodes_in_the_wrong_state_are_not_compared() -> None:
     behind = replica()
     behind.role = ["slave", "h", 1, "connected", 99]
     found = compared(primary(), behind, lambda: next(clock))
-    assert found.error == "n2 did not reach offset 100 of n1 within 30 s: it is at 99"
+    assert found.error == (
+        "n2 did not catch up with n1 (replication offset 100) within 30 s: it is at offset 99"
+    )
     former = replica()  # it has not noticed yet that its primary was restarted
     former.history = "a0"
     found = compared(primary(), former, lambda: next(clock))
-    assert "n2 did not reach offset 100 of n1" in str(found.error)
-    assert "it is at 100 in another history" in str(found.error)
+    assert "n2 did not catch up with n1 (replication offset 100)" in str(found.error)
+    assert "it is at offset 100 under a different replication ID" in str(found.error)
     apart = replica()
     apart.role = ["slave", "h", 1, "connect", 100]
     assert "is not connected" in str(compared(primary(), apart, lambda: next(clock)).error)

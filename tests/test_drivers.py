@@ -132,9 +132,9 @@ def test_callers_find_the_next_primary(nothing_left: Path) -> None:
 @pytest.mark.parametrize(
     ("program", "why"),
     [
-        ("import sys; sys.exit('install it')", "it has ended: install it"),
-        ("import sys; print(sys.stdin.readline())", "which answers nothing"),
-        ("print('{}')", "it printed '{}', which answers nothing"),
+        ("import sys; sys.exit('install it')", "the driver program exited: install it"),
+        ("import sys; print(sys.stdin.readline())", "which is not a reply to a pending call"),
+        ("print('{}')", "program printed '{}', which is not a reply to a pending call"),
     ],
 )
 def test_a_program_that_is_no_driver_is_refused(program: str, why: str, nothing_left: Path) -> None:
@@ -177,10 +177,10 @@ def test_the_package_is_that_of_the_present_folder(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("given", "why"),
     [
-        (["--workload", "bank"], "a driver can play set, queue, counter, lock"),
-        (["--workload", "register"], "a driver can play set, queue, counter, lock"),
+        (["--workload", "bank"], "choose from: set, queue, counter, lock"),
+        (["--workload", "register"], "choose from: set, queue, counter, lock"),
         (["--application", "ls"], "--driver and --application cannot be combined"),
-        (["--env", "simulated"], "do not reach its servers"),
+        (["--env", "simulated"], "cannot connect to its servers"),
     ],
 )
 def test_what_a_driver_can_not_do_is_refused(given: list[str], why: str, tmp_path: Path) -> None:

@@ -46,9 +46,9 @@ def test_a_users_environment(tmp_path: Path, capsys: pytest.CaptureFixture[str])
     assert record.environment.environment == "in-process"
     assert "--env tests.extensions.environment:InProcess" in record.command
     assert command(tmp_path, "--env", ENVIRONMENT, "--nemesis", "all") == 254
-    assert "the in-process environment injects no faults" in capsys.readouterr().err
+    assert "no fault is available in the in-process environment" in capsys.readouterr().err
     assert command(tmp_path, "--env", ENVIRONMENT, "--nemesis", "kill") == 254
-    assert "the in-process environment can't kill processes" in capsys.readouterr().err
+    assert "the in-process environment cannot kill processes" in capsys.readouterr().err
     gc.collect()  # otherwise the servers' warnings appear in the next test
 
 
@@ -62,9 +62,11 @@ def test_an_environment_has_options_of_its_own(tmp_path: Path, capsys) -> None:
     assert "--env-option host=127.0.0.2" in run.read_record().command
     assert campaign.judge(run).results.valid is True
     assert command(tmp_path, *env, "--env-option", "hose=127.0.0.2") == 254
-    assert f"--env-option hose: --env {ENVIRONMENT} has host" in capsys.readouterr().err
+    assert (
+        f"hose: unknown option for --env {ENVIRONMENT} (available: host" in capsys.readouterr().err
+    )
     assert command(tmp_path, "--env", "simulated", "--env-option", "host=here") == 254
-    assert "--env simulated has no options of its own" in capsys.readouterr().err
+    assert "for --env simulated (available: none)" in capsys.readouterr().err
     gc.collect()
 
 
@@ -109,7 +111,9 @@ def test_a_listener_that_fails_is_told_and_ends_no_run(tmp_path: Path) -> None:
     results = campaign.run(SIMULATED, run, say=told.append, listeners=[fails])
     assert results.valid is True, results.why
     (message,) = [text for text in told if "paper" in text]
-    assert message.startswith("a listener failed, and hears no more: tests/test_extensions.py:")
+    assert message.startswith(
+        "an event listener raised an exception and was removed: tests/test_extensions.py:"
+    )
 
 
 def test_a_phase_of_ones_own(tmp_path: Path) -> None:

@@ -173,7 +173,7 @@ def test_a_write_of_others_is_told_and_no_loss(tmp_path: Path, port: int) -> Non
 @pytest.mark.parametrize(
     ("denied", "why"),
     [
-        ("command", "no server tells which commands write"),
+        ("command", "no server reports which commands are writes"),
         ("client|list", None),
     ],
 )

@@ -228,13 +228,13 @@ def test_omitted_arguments_are_drawn(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("plan", "reason"),
     [
-        ("nonsense", "not a list of {at_s, fault, arguments, until_s}"),
+        ("nonsense", "expected a list of {at_s, fault, arguments, until_s}"),
         ({"spec": {}}, "the file contains no plan"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
-           "arguments": {"grudge": {"n1": ["n2"]}}}], "give kind and grudge, or neither"),
+           "arguments": {"grudge": {"n1": ["n2"]}}}], "set both 'kind' and 'grudge' or neither"),
         ([{"at_s": 1, "fault": "kill"}], "missing required field `until_s`"),
         ([{"at_s": 1, "fault": "quake", "until_s": 2}], "unknown fault 'quake'"),
-        ([{"at_s": 2, "fault": "kill", "until_s": 2}], "until_s at least 0.001 s later"),
+        ([{"at_s": 2, "fault": "kill", "until_s": 2}], "at least 0.001 s after at_s"),
         ([{"at_s": 2, "fault": "kill", "until_s": 1e300}], "and at most 1e+06"),
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "argument": {"victim": "n3"}}],
          "unknown field `argument`"),
@@ -247,20 +247,20 @@ def test_omitted_arguments_are_drawn(tmp_path: Path) -> None:
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
            "arguments": {"kind": "one", "grudge": {"n1": "n2"}}}], "Expected `array`, got `str`"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
-           "arguments": {"kind": "one", "grudge": {"nX": ["n1"]}}}], "'nX' is neither a host nor"),
+           "arguments": {"kind": "one", "grudge": {"nX": ["n1"]}}}], "unknown host or role 'nX'"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
            "arguments": {"kind": "one", "grudge": {"primary of s1": ["replica 1"]}}}],
-         "'primary of s1' is neither a host nor a role: give one of primary, replica 1"),
+         "unknown host or role 'primary of s1'; choose from: primary, replica 1"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
            "arguments": {"kind": "one", "grudge": {"primary": ["replica 5"]}}}],
-         "'replica 5' is neither a host nor a role"),
+         "unknown host or role 'replica 5'"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2, "arguments": {"kind": "az"}}],
-         "give kind and grudge, or neither"),
+         "set both 'kind' and 'grudge' or neither"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
            "arguments": {"kind": "odd", "grudge": {}}}], "Invalid enum value 'odd'"),
-        ([{"at_s": 40, "fault": "kill", "until_s": 42}], "at_s is not within --time-limit 30"),
+        ([{"at_s": 40, "fault": "kill", "until_s": 42}], "0 and the --time-limit of 30 s"),
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "arguments": {"victim": "n9"}}],
-         "fault 1 (kill): 'n9' is not a process: give primary"),
+         "fault 1 (kill): unknown process 'n9'; choose from: primary"),
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "arguments": {"who": "n1"}}],
          "unknown argument 'who'; the fault takes victim"),
         ([{"at_s": 1, "fault": "slow", "until_s": 2, "arguments": {"delay_ms": "long"}}],
@@ -274,7 +274,7 @@ def test_a_wrong_plan_is_refused_in_one_line(tmp_path: Path, plan: object, reaso
 
 
 def test_a_fault_that_is_not_possible_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="target redis-model has no log of its own"):
+    with pytest.raises(UsageError, match="target redis-model has no separate transaction log"):
         plan_from_file(tmp_path, [{"at_s": 1, "fault": "wipe", "until_s": 2}], target="redis-model")
 
 
@@ -415,7 +415,7 @@ def test_a_tiny_interval_is_raised_to_ten_milliseconds(tmp_path: Path, nemesis: 
 def test_an_interval_beyond_the_time_limit_is_refused(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", nemesis="kill", time_limit_s=10,
                 interval_s=60)  # fmt: skip
-    with pytest.raises(UsageError, match="give more --time-limit, or less --interval"):
+    with pytest.raises(UsageError, match="increase --time-limit or decrease --interval"):
         assemble(spec, tmp_path)
 
 
@@ -423,6 +423,6 @@ def test_faults_may_disturb_what_only_the_workload_depends_on(tmp_path: Path) ->
     spec = Spec(target="redis-model", environment="simulated", nemesis="clock-jump")
     made = assemble(msgspec.structs.replace(spec, workload="ttl"), tmp_path)
     assert made.plan.kinds == ["clock-jump"]
-    with pytest.raises(UsageError, match="redis-model and workload register do not depend on"):
+    with pytest.raises(UsageError, match="redis-model nor workload register depends on"):
         draw_plan(spec, made.system)
     assert complete(made.plan.faults, spec, made.system).kinds == ["clock-jump"]

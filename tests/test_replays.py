@@ -222,7 +222,7 @@ def test_a_run_that_ended_in_a_livelock_replays(
         execute(of, run)
     assert run_command(["replay", str(run.path)]) == 0
     out = capsys.readouterr().out
-    assert "note: the repetition ended with: nothing reached the harness" in out
+    assert "note: the replay failed: nothing reached the harness" in out
     assert "identical" in out
 
 
@@ -239,7 +239,7 @@ def test_only_simulated_runs_replay(tmp_path: Path) -> None:
     run = Run(tmp_path / "run")
     run.create()
     run.write_record(record(Spec(), simulated=False))
-    with pytest.raises(UsageError, match="only runs of --env simulated"):
+    with pytest.raises(UsageError, match="only simulated runs"):
         replay(run)
 
 
@@ -247,7 +247,7 @@ def test_an_interrupted_run_can_not_be_replayed(tmp_path: Path) -> None:
     run = Run(tmp_path / "run")
     run.create()
     run.write_record(record(spec(1), simulated=True))
-    with pytest.raises(UsageError, match="it was interrupted"):
+    with pytest.raises(UsageError, match="the run was interrupted"):
         replay(run)
 
 
@@ -269,8 +269,8 @@ def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:
     capsys.readouterr()
     assert run_command(["replay", str(run)]) == 1
     out = capsys.readouterr().out
-    assert "note: code was of another day, now it is" in out
-    assert "note: two repetitions are identical, but differ from the run" in out
+    assert "note: the version of code changed from of another day to" in out
+    assert "note: two replays match each other but differ from the original run" in out
 
 
 def test_a_trace_contains_messages_disks_roles_and_faults(tmp_path: Path) -> None:

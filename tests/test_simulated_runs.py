@@ -131,7 +131,7 @@ def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("workload", ["set", "register"])
 def test_faults_that_nothing_depends_on_are_refused(tmp_path: Path, workload: str) -> None:
-    with pytest.raises(UsageError, match="such a run can't show a violation"):
+    with pytest.raises(UsageError, match="cannot cause a violation"):
         run(tmp_path, workload=workload, nemesis="clock-drift,clock-jump")
 
 
@@ -177,12 +177,12 @@ def test_a_node_that_ends_by_itself_makes_the_run_unknown(tmp_path: Path) -> Non
     execute(spec, made)
     results = campaign.judge(made).results
     assert results.valid == "unknown"
-    assert results.why.count("n3 ended by itself with code 1") == 1
+    assert results.why.count("n3 exited unexpectedly with code 1") == 1
     assert "n3 logged 'Traceback" in results.why
 
 
 def test_programs_can_not_be_simulated_processes(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="give --target redis-model, or --env local"):
+    with pytest.raises(UsageError, match="use --target redis-model or --env local"):
         execute(Spec(environment="simulated"), Run(tmp_path / "run"))
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path))
     target = RedisModel(env, TargetOptions())
@@ -205,8 +205,12 @@ def test_options_that_the_model_does_not_know_are_refused(tmp_path: Path) -> Non
                     Run(tmp_path / "run"))  # fmt: skip
         return str(e.value)
 
-    assert "--option maxmemory: unknown; the model has" in refused(options={"maxmemory": "1"})
-    assert "--option appendfsync=often: give always" in refused(options={"appendfsync": "often"})
+    assert "--option maxmemory: unknown option for redis-model" in refused(
+        options={"maxmemory": "1"}
+    )
+    assert "--option appendfsync=often: expected always" in refused(
+        options={"appendfsync": "often"}
+    )
     assert "--binary" in refused(binary="/bin/true")
 
 
@@ -218,9 +222,9 @@ def command(*words: str) -> int:
     ("words", "reason"),
     [
         (["--port", "7000"], "--port: simulated servers don't use ports"),
-        (["--user", "me"], "--user is for servers that already run"),
+        (["--user", "me"], "--user applies only to servers that are already running"),
         (["--nodes", "h:1"], "--nodes h:1: --env simulated starts its own nodes"),
-        (["--password", "x"], "--password: redis-model does not support it"),
+        (["--password", "x"], "--password is not supported by target redis-model"),
         (["--nemesis", "flood"], "unknown fault 'flood'"),
     ],
 )
@@ -232,7 +236,7 @@ def test_wrong_usage_is_one_line(words, reason, tmp_path, capsys) -> None:
 
 
 def test_a_fault_that_local_processes_can_not_have_is_refused(tmp_path, capsys) -> None:
-    who = "make links lose segments (docker, docker-attached, netns, "
+    who = "inject packet loss (supported by: docker, docker-attached, netns, "
     code = run_command(["run", "--target", "redis-model", "--nemesis", "lossy",
                         "--results", str(tmp_path / "r")])  # fmt: skip
     assert code == 254

@@ -126,7 +126,7 @@ class Draws:
 
     def next(self) -> Spec:
         """Return what to run next. Raises `UsageError` if nothing fits what is given."""
-        refused = UsageError("nothing was drawn")
+        refused = UsageError("could not generate a valid test configuration from these options")
         guide = None if self._strongest else self._guide  # nobody has waited for it before
         for _ in range(TRIES):
             try:

@@ -183,7 +183,10 @@ class Hunt:
         except CancelledError:  # it is tried again when the hunt goes on
             return
         except Exception as e:  # the run stays as it was found
-            files, self._found.error = None, f"{group.what} could not be shrunk: {said(e)}"
+            files, self._found.error = (
+                None,
+                f"could not minimize the failing run for {group.what}: {said(e)}",
+            )
         self._groups.shrink(group, files)
         if files is not None:
             self._listener.grouped(group, self._groups.report(group))
@@ -237,12 +240,17 @@ def begun(folder: Path) -> Found:
     try:
         found = msgspec.json.decode(to_utf8(path.read_bytes()), type=Found)
     except OSError as e:
-        raise UsageError(f"--resume {folder}: no hunt: can't read {FILE}: {e.strerror}") from e
+        raise UsageError(
+            f"--resume {folder}: not a results folder of `harness hunt`: cannot read {FILE}: "
+            f"{e.strerror}"
+        ) from e
     except (msgspec.MsgspecError, UnicodeError) as e:
-        raise UsageError(f"--resume {folder}: {FILE} does not describe a hunt: {e}") from e
+        raise UsageError(
+            f"--resume {folder}: {FILE} is not a valid state file of `harness hunt`: {e}"
+        ) from e
     if found.format > FORMAT:
         raise UsageError(
-            f"--resume {folder}: written by a later version of harness (format {found.format}): "
+            f"--resume {folder}: written by a later version of harness (format {found.format}); "
             "update harness"
         )
     return found

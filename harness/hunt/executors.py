@@ -34,7 +34,7 @@ from harness.inputs.search_path import python_command, with_users_path
 T = TypeVar("T")
 Task = TypeVar("Task")
 ANSWER_S = 10  # in which a scheduler has to answer
-GONE = "the scheduler has gone: go on with --resume"
+GONE = "lost the connection to the Dask scheduler; continue with --resume"
 TRIES = 3  # of a call whose process ends
 _ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
@@ -73,7 +73,7 @@ class _Child:
                 raise CancelledError from e
             code = self._process.returncode
             how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-            raise BrokenExecutor(f"its process ended: {how}") from e
+            raise BrokenExecutor(f"the worker process exited unexpectedly: {how}") from e
         if not returned:
             raise what
         made: T = what
@@ -171,14 +171,18 @@ def _threads(client: Any, most: int | None) -> int:
 def _of_dask(address: str) -> Iterator[Any]:
     """Yield a client of a Dask scheduler."""
     if not _ADDRESS.fullmatch(address):
-        raise UsageError(f"--scheduler {address}: give its address, as in tcp://host:8786")
+        raise UsageError(f"--scheduler {address}: expected an address such as tcp://host:8786")
     try:
         dask = importlib.import_module("distributed")
     except ImportError as e:
-        raise UsageError("--scheduler needs Dask: pip install distributed") from e
+        raise UsageError(
+            "--scheduler requires Dask; install it with `pip install distributed`"
+        ) from e
     try:
         client = dask.Client(address, timeout=ANSWER_S, set_as_default=False)
     except (OSError, ValueError) as e:  # a TimeoutError is an OSError
-        raise Unreachable(f"--scheduler {address}: no scheduler answers there") from e
+        raise Unreachable(
+            f"--scheduler {address}: cannot connect to a Dask scheduler at this address"
+        ) from e
     with client:
         yield client

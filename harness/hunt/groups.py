@@ -182,7 +182,7 @@ def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
         "",
         *markers,
         f"def {name}():",
-        "    pass  # the markers describe what runs before",
+        "    pass  # the markers above run the test and check its verdict",
         "",
     ]
     return "\n".join(lines)
@@ -200,10 +200,10 @@ def _marker(command: str, *, shrunk: bool = False) -> str:
         else:  # an option may take two words
             values[-1] = word if values[-1] is True else (values[-1], word)
     options = {option: _value(its) for option, its in given.items()}
-    why = "the run as it was found must be valid"
+    why = "the original failing run must now be valid"
     if shrunk:
         options |= {"allow_unknown": "True", "plan": 'Path(__file__).with_suffix(".json")'}
-        why = "what shows the violation must not be invalid; alone it may prove nothing"
+        why = "the minimized run must not be invalid; it may be too short to be valid"
     lines = [f"    {option}={value}," for option, value in options.items()]
     return "\n".join([f"@pytest.mark.harness(  # {why}", *lines, ")"])
 

@@ -57,11 +57,13 @@ def replay(run: Run) -> Replay:
     """Repeat a run; raises `UsageError` if it was not simulated or was interrupted."""
     record = run.read_record()
     if not record.environment.simulated:
-        raise UsageError(f"{run.path} can't be replayed: only runs of --env simulated can")
+        raise UsageError(
+            f"cannot replay {run.path}: only simulated runs (--env simulated) can be replayed"
+        )
     if not run.hashes.exists() or not run.history.exists():
         raise UsageError(
-            f"{run.path} can't be replayed: it was interrupted, so it has no {run.hashes.name}; "
-            f"repeat it with {record.command}"
+            f"cannot replay {run.path}: the run was interrupted, so it has no {run.hashes.name}; "
+            f"run it again with {record.command}"
         )
     first = msgspec.structs.replace(run.read_hashes(), history=history_hash(run.history))
     with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
@@ -70,7 +72,7 @@ def replay(run: Run) -> Replay:
         try:
             _repeat(record, again)
         except EnvironmentFailed as e:  # the run itself may have ended so
-            notes.append(f"the repetition ended with: {e}")
+            notes.append(f"the replay failed: {e}")
         second = again.read_hashes()
         found = [first_difference("history", run.history, again.history)]
         if second.trace != first.trace:
@@ -78,11 +80,14 @@ def replay(run: Run) -> Replay:
         changed = list(_other_versions(record, again))
         notes += changed
         if first != second and changed:
-            notes.append("a seed gives the same run only where these are the same")
+            notes.append(
+                "software versions have changed since the original run, and a seed gives the "
+                "same run only where these are the same"
+            )
         if first != second and not any(found):
             notes.append(
-                "two repetitions are identical, but differ from the run: its code, or the machine "
-                "it ran on, was different"
+                "two replays match each other but differ from the original run, so the code or "
+                "the machine has changed since that run"
             )
         return Replay(
             first=first,
@@ -103,8 +108,8 @@ def _in_trace(run: Run, again: Run, folder: Path) -> Difference | None:
     command = python_command("harness.hunt.replay", str(run.path), str(third.path))
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise EnvironmentFailed(f"the run could not be repeated: {done.stderr.strip()[-300:]}")
-    return first_difference("trace of two repetitions", again.trace, third.trace)
+        raise EnvironmentFailed(f"the run could not be replayed: {done.stderr.strip()[-300:]}")
+    return first_difference("trace of two replays", again.trace, third.trace)
 
 
 def first_difference(what: str, one: Path, other: Path) -> Difference | None:
@@ -128,7 +133,7 @@ def _other_versions(record: RunRecord, again: Run) -> Iterator[str]:
     now = again.read_record().versions
     for name, version in record.versions.items():
         if now.get(name) != version:
-            yield f"{name} was {version}, now it is {now.get(name)}"
+            yield f"the version of {name} changed from {version} to {now.get(name)}"
 
 
 def _main(run: str, into: str) -> None:

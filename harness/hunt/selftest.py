@@ -61,10 +61,15 @@ def chosen(target: str, wanted: Sequence[str] = ()) -> list[str]:
     `UsageError`."""
     known = [*bugs_of(target), NO_BUG]
     if len(known) == 1:
-        raise UsageError(f"--target {target}: it has no deliberate bugs, see `harness list`")
+        raise UsageError(
+            f"--target {target}: this target has no deliberate bugs; `harness list` shows the "
+            "available bugs"
+        )
     for name in wanted:
         if name not in known:
-            raise UsageError(f"{name}: no such bug: {target} has {', '.join(known)}")
+            raise UsageError(
+                f"unknown bug {name!r} for target {target}; choose from: {', '.join(known)}"
+            )
     return list(wanted) or known
 
 

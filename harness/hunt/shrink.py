@@ -56,7 +56,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> Shrunk:
     proves = proving(judged)
     shown = proves or violations(judged.results, judged.recorded)
     if not shown:
-        raise UsageError(f"{run.path} has nothing to shrink: no claim failed")
+        raise UsageError(f"cannot minimize {run.path}: no check failed in this run")
     wanted = shown[0]
     record, found = judged.record, ranked(judged, wanted)
     whole = Part(_spec(record), tuple(record.plan), None)
@@ -67,7 +67,8 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> Shrunk:
             part = whole
         if part is None:
             raise UsageError(
-                f"{run.path} does not fail again: its code, or the machine it ran on, was different"
+                f"cannot minimize {run.path}: the failure does not reproduce, so the code or the "
+                "machine has changed since that run"
             )
         shards = record.found.shards if record.found is not None else []
         part = smallest(trials, part, shards)

@@ -159,5 +159,7 @@ def _planned(pair: Pair, clients: int) -> PlannedOperation:
 def repeatable(run: Run) -> Judged:
     """Return a run, judged again. Raises `UsageError` if it was not simulated."""
     if not run.read_record().environment.simulated:
-        raise UsageError(f"{run.path} can't be shrunk: only runs of --env simulated can")
+        raise UsageError(
+            f"cannot minimize {run.path}: only simulated runs (--env simulated) can be minimized"
+        )
     return campaign.judge_again(run)

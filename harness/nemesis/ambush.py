@@ -52,8 +52,8 @@ class Ambush:
 
     def available(self, target: Target, env: Environment) -> str | None:
         return lacking(
-            target, env, environment=(CanWatchPoints, "does not hear what processes do"),
-            capability=(MarksPoints, "marks no points in its code"),
+            target, env, environment=(CanWatchPoints, "cannot observe failpoints in servers"),
+            capability=(MarksPoints, "has no failpoints in its code"),
         )  # fmt: skip
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:

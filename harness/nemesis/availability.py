@@ -9,7 +9,7 @@ from harness.errors import UsageError
 from harness.registry import load, names
 from harness.targets import Target
 
-OWN = "; commands of yours can: --fault-command"
+OWN = "; use --fault-command to inject the fault with your own commands"
 
 
 def lacking(
@@ -35,7 +35,7 @@ def lacking(
         kind, what = capability
         return f"target {target.name} {what}{_those_that_do('harness.targets', kind)}"
     if len(env.nodes) < nodes:
-        return f"it needs at least {nodes} nodes: give --nodes"
+        return f"it needs at least {nodes} nodes; increase --nodes"
     return None
 
 
@@ -50,7 +50,7 @@ def _those_that_do(group: str, kind: type | tuple[type, ...]) -> str:
             continue
         if any(all(hasattr(found, member) for member in _own_members(each)) for each in kinds):
             able.append(name)
-    return f" ({', '.join(able)} can)" if able else ""
+    return f" (supported by: {', '.join(able)})" if able else ""
 
 
 def _own_members(kind: type[Any]) -> list[str]:

@@ -22,13 +22,16 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
     `commands`: those of the user, by name. Raises `UsageError`."""
     if name in commands:
         if name in names(GROUP):
-            raise UsageError(f"--fault-command {name}: a fault of this name exists: choose another")
+            raise UsageError(
+                f"--fault-command {name}: a fault with this name already exists; choose another "
+                "name"
+            )
         return UserCommand(name, commands[name])
     kind = load(GROUP, name)
     try:
         made: Fault = kind()
     except TypeError as e:
-        raise UsageError(f"can't create the fault {name!r}: {e}") from e
+        raise UsageError(f"cannot create the fault {name!r}: {e}") from e
     if made.name != name:
         made.name = name  # so that the names in plans and histories can be loaded again
     return made
@@ -49,7 +52,7 @@ def named(text: str, commands: Mapping[str, str] = NO_COMMANDS) -> list[Fault]:
     by_name: dict[str, Fault] = {}
     for name in text.split(","):
         if name in (ALL, NONE):
-            raise UsageError(f"--nemesis {text}: {name!r} can't be combined with other names")
+            raise UsageError(f"--nemesis {text}: {name!r} cannot be combined with other faults")
         found = fault(name, commands)
         by_name[found.name] = found
     return list(by_name.values())

@@ -26,7 +26,7 @@ from harness.targets import TakesCommands, Target
 DRIFT_PPM = 50_000  # at strength 100 %: a clock gains or loses up to three seconds a minute
 INFO_TIMEOUT_S = 0.5
 NOTICEABLE_NS = 1_000_000
-CLOCKS = (CanSkewClocks, "can't skew the clocks of machines")
+CLOCKS = (CanSkewClocks, "cannot change the clocks of hosts")
 
 
 class Drift(victims.Victim):

@@ -23,7 +23,7 @@ from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG, WipeArguments, Wiped, spare
 from harness.targets import HasLog, Target
 
-DAMAGES = (CanDamage, "can't damage files")
+DAMAGES = (CanDamage, "cannot corrupt files")
 PLACES = 1 << 20
 # In the log of a start: a file in which it found damage; and one that it removed unread, or whose
 # end was torn, so that the flipped bit may not have been in any record.

@@ -41,7 +41,7 @@ class DamageSnapshot:
     def available(self, target: Target, env: Environment) -> str | None:
         missing = lacking(target, env, environment=DAMAGES)
         if missing is None and not (isinstance(target, HasSnapshots) and target.store is not None):
-            return f"{target.name} has no process here that keeps snapshots"
+            return f"target {target.name} has no snapshot store process in this configuration"
         return missing
 
     def draw(self, chance: DrawContext, system: System[CanDamage, HasSnapshots]) -> Arguments:

@@ -27,7 +27,7 @@ class Disconnect:
     takes = victims.Victim
 
     def available(self, target: Target, env: Environment) -> str | None:
-        disconnects = CanDisconnect, "can't take a node off its network"
+        disconnects = CanDisconnect, "cannot disconnect a node from its network"
         return lacking(target, env, environment=disconnects)
 
     def draw(self, chance: DrawContext, system: System[CanDisconnect, Target]) -> Arguments:

@@ -39,7 +39,7 @@ from harness.nemesis.system import System
 from harness.nemesis.wipe import spare
 from harness.targets import Target
 
-FAILS = (CanFailDisks, "can't make disks fail")
+FAILS = (CanFailDisks, "cannot inject disk errors")
 ENDS_S = 0.2  # for a process whose disk has just failed
 TRIES_NS = 2 * 10**9  # until a process that was started reads
 STALL_MS = (1000, 5000)

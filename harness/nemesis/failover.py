@@ -45,8 +45,11 @@ class PromoteReplica:
 
     def available(self, target: Target, env: Environment) -> str | None:
         if not isinstance(env, CanKill | CanPause | CanPartition):
-            return f"the {env.name} environment has no operator: server-failover asks the servers"
-        knows = Failover, "has no operator failover"
+            return (
+                f"the harness cannot promote replicas itself in the {env.name} environment; use "
+                "the server-failover fault instead"
+            )
+        knows = Failover, "does not support manual failover"
         return lacking(target, env, capability=knows, nodes=2)
 
     def draw(self, chance: DrawContext, system: System[Environment, Failover]) -> Arguments:
@@ -60,7 +63,9 @@ class PromoteReplica:
         if shard.primary is None and not target.hands_over:
             raise NoPrimary
         if isinstance(target, TakesOver) and not shard.slots:
-            raise Skipped("nobody votes for, or follows, the primary of a shard without slots")
+            raise Skipped(
+                "the shard owns no slots, so the cluster would not accept a new primary for it"
+            )
         cut = grudges.flows(system.grudge())
         able = [n for n in shard.replicas if n in system.up]
         separated = [n for n in able if (shard.primary, n) in cut]
@@ -94,7 +99,7 @@ class TakeOver(PromoteReplica):
     )
 
     def available(self, target: Target, env: Environment) -> str | None:
-        knows = TakesOver, "has no replicas that take over"
+        knows = TakesOver, "does not support CLUSTER FAILOVER TAKEOVER"
         return lacking(target, env, capability=knows, nodes=2)
 
     async def _promote(self, target: Any, node: str) -> dict[str, Any]:

@@ -75,7 +75,7 @@ class Resync:
     async def inject(self, system: Asking, arguments: Arguments) -> Done:
         node = victims.resolve(arguments["victim"], system)
         if not system.target.topology().is_primary(node):
-            raise Skipped(f"{node} is no primary")
+            raise Skipped(f"{node} is not a primary")
         before, _ = await _full_syncs(system, node)
         async with _slow_children(system, node, arguments["ms"]):
             await asked(system, node, "DEBUG", "CHANGE-REPL-ID")

@@ -19,7 +19,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.targets import Target
 
-GARBLES = (CanGarble, "has no packets to repeat")
+GARBLES = (CanGarble, "cannot duplicate or reorder packets")
 
 
 class Garble:

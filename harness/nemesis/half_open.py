@@ -34,7 +34,7 @@ class HalfOpen:
             network = env.client_network
         if isinstance(network, Silences):
             return None
-        cannot = f"the {env.name} environment can't cut single connections"
+        cannot = f"the {env.name} environment cannot block individual connections"
         return lacking(target, env, environment=LINKS) or cannot
 
     def draw(self, chance: DrawContext, system: System[Environment, Target]) -> Arguments:

@@ -18,7 +18,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.targets import Target
 
-KILLS = (CanKill, "can't kill processes")
+KILLS = (CanKill, "cannot kill processes")
 
 
 class Kill:
@@ -61,5 +61,5 @@ class Killed:
         system.down.discard(node)
         measured = {"node": node, "exit_code": codes[-1] if codes else None}
         if not effective:
-            measured["outlived"] = "its server still answers"
+            measured["outlived"] = "the server still replies after the kill"
         return Effect(effective, measured)

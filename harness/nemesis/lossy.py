@@ -35,7 +35,7 @@ class LossyLinks:
     takes = Loss
 
     def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, environment=(CanLose, "can't make links lose segments"))
+        return lacking(target, env, environment=(CanLose, "cannot inject packet loss"))
 
     def draw(self, chance: DrawContext, system: System[CanLose, Target]) -> Arguments:
         percent = chance.rng.randint(1, min(80, chance.scaled(LOSS_PERCENT)))

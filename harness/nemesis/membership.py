@@ -57,11 +57,11 @@ class Membership:
     takes = MembershipArguments
 
     def available(self, target: Target, env: Environment) -> str | None:
-        has = ChangesMembers, "can't change its nodes while it runs"
+        has = ChangesMembers, "does not support adding or removing nodes while it runs"
         reason = lacking(target, env, environment=STARTS)
         reason = reason or lacking(target, env, environment=KILLS, capability=has)
         if reason is None and all(len(shard.nodes) < 2 for shard in target.topology().shards):
-            return "no shard has a replica: give more --nodes"
+            return "no shard has a replica; increase --nodes"
         return reason
 
     def draw(self, chance: DrawContext, system: System[CanKill, ChangesMembers]) -> Arguments:
@@ -172,7 +172,7 @@ class DepartedNode:
         empty = 0  # how often it was found so
         while empty < 2:
             if system.env.now() > deadline:
-                raise EnvironmentFailed(f"{shard} still owns slots")
+                raise EnvironmentFailed(f"timed out migrating all slots away from shard {shard}")
             await asyncio.sleep(LOOK_S)
             if await system.target.moves_under_way():
                 empty = 0

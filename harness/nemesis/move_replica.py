@@ -20,7 +20,7 @@ from harness.nemesis.system import System
 from harness.nemesis.upgrade import STARTS
 from harness.targets import MovesReplicas, Target
 
-MOVES = (MovesReplicas, "has no replicas that move to another shard")
+MOVES = (MovesReplicas, "does not support moving a replica to another shard")
 
 
 class Moving(TypedDict):
@@ -42,7 +42,7 @@ class MoveReplica:
         reason = lacking(target, env, environment=STARTS, capability=MOVES)
         shards = target.topology().shards
         if reason is None and (len(shards) < 2 or all(len(each.nodes) < 2 for each in shards)):
-            return "it needs two shards and a replica: give more --nodes"
+            return "it needs two shards and at least one replica; increase --nodes"
         return reason
 
     def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
@@ -58,7 +58,7 @@ class MoveReplica:
         node = victims.resolve(arguments["replica"], system)
         home, other = topology.of_node(node), topology.of_node(to) or victims.shard_of(to, system)
         if home is None or home.primary == node or home.name == other.name:
-            raise Skipped(f"{node} is no replica of another shard than {other.name}")
+            raise Skipped(f"{node} is not a replica, or already belongs to shard {other.name}")
         moved = Moved(system, node, home.name, other.name)
         async with rolled_back_on_failure(moved):
             await system.target.move_replica(node, other.name)

@@ -55,9 +55,9 @@ class MoveSlots:
     takes = SlotsArguments
 
     def available(self, target: Target, env: Environment) -> str | None:
-        reason = lacking(target, env, capability=(MovesSlots, "moves no slots"))
+        reason = lacking(target, env, capability=(MovesSlots, "does not support slot migration"))
         if reason is None and len(target.topology().shards) < 2:
-            return "there is one shard: give --option shards=2"
+            return "slot migration needs at least two shards; pass --option shards=2"
         return reason
 
     def draw(self, chance: DrawContext, system: System[Environment, MovesSlots]) -> Arguments:

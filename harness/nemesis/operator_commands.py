@@ -38,7 +38,7 @@ from harness.nemesis.system import System
 from harness.targets import HandsOver, TakesCommands, Target
 from harness.topology import Shard
 
-ASKED = (TakesCommands, "takes no commands of an operator")
+ASKED = (TakesCommands, "does not accept administrative commands from the harness")
 FAILOVER_S = 10.0  # for a hand-over, or a vote
 HELLO_S = 3.0  # Sentinels greet each other every 2 s
 HELLO = "__sentinel__:hello"
@@ -65,7 +65,10 @@ class ServerFailover:
 
     def available(self, target: Target, env: Environment) -> str | None:
         if isinstance(env, CanStart) and not isinstance(target, HandsOver):
-            return f"target {target.name} has only one kind of failover: give failover"
+            return (
+                f"target {target.name} has no server-side failover command; use the failover "
+                "fault instead"
+            )
         return lacking(target, env, capability=ASKED, nodes=2)
 
     def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
@@ -122,7 +125,7 @@ class ServerFailover:
             await ask(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
             return f"FAILOVER TO {host} {port}"
         except (rx.ResponseError, ConnectFailed) as e:
-            raise Skipped(f"the servers refused: {e}"[:300]) from e
+            raise Skipped(f"the servers rejected the failover: {e}"[:300]) from e
         except EnvironmentFailed as e:
             raise _refusal(e) from e
 
@@ -174,7 +177,7 @@ async def _as_its_primary_sees(
     same = [each for each in known if each == (host, port)]
     of_port = [each for each in known if each[1] == port]
     if not same and len(of_port) != 1:
-        raise Skipped(f"{primary} knows its replicas as {known}, none of which is {host}:{port}")
+        raise Skipped(f"{primary} does not list {host}:{port} among its replicas: {known}")
     return (same or of_port)[0]
 
 
@@ -293,10 +296,10 @@ class ConfigSet:
         node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
         found = await asked(system, node, "CONFIG", "GET", setting)
         if len(found) != 2:
-            raise Skipped(f"the server has no setting {setting}")
+            raise Skipped(f"the server has no configuration parameter {setting!r}")
         configured = Configured(system, node, setting, str(found[1]))
         if configured.key in system.borrowed:
-            raise Skipped(f"another fault has changed {setting} of {node} and not healed yet")
+            raise Skipped(f"another active fault has already changed {setting} on {node}")
         system.borrowed.add(configured.key)
         async with rolled_back_on_failure(configured):
             await configured.guard()
@@ -351,11 +354,11 @@ async def asked(
         return await system.target.ask(node, *command, **options)
     except EnvironmentFailed as e:
         if node in system.failing and await system.env.state(node) == "dead":
-            raise Skipped(f"{node} has ended, as its disk fails") from e
+            raise Skipped(f"{node} exited because of an injected disk error") from e
         raise _refusal(e) from e
 
 
 def _refusal(error: EnvironmentFailed) -> Exception:
     if isinstance(error.__cause__, rx.ResponseError):
-        return Skipped(f"the server refused: {error}"[:300])
+        return Skipped(f"the server rejected the command: {error}"[:300])
     return error

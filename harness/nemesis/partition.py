@@ -107,8 +107,8 @@ CLUSTER_KINDS: Mapping[str, Draw] = {
     "bus": lambda hosts, system, rng: grudges.one_host(hosts, hosts[0]),
 }
 DRAWS = {**{kind: draw for kind, (_, draw) in KINDS.items()}, **LOG_KINDS, **CLUSTER_KINDS}
-CLUSTER = (HasBus, "is no cluster")
-BUS_ALONE = (CanAnnounce, "can't cut the cluster bus alone")
+CLUSTER = (HasBus, "is not a Redis Cluster")
+BUS_ALONE = (CanAnnounce, "cannot block the cluster bus separately from other traffic")
 DRAWN = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
 NAMED = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
 
@@ -122,8 +122,7 @@ def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None
         for name in (sink, *sources):
             if name not in known:
                 raise UsageError(
-                    f"{name!r} is neither a host nor a role: give one of "
-                    f"{', '.join(dict.fromkeys(known))}"
+                    f"unknown host or role {name!r}; choose from: {', '.join(dict.fromkeys(known))}"
                 )
 
 
@@ -152,7 +151,10 @@ class Partition:
         if kind == "bus" and (reason := lacking(target, env, environment=BUS_ALONE)):
             return reason
         if kind == "primaries" and len(target.topology().shards) < 3 and isinstance(target, HasBus):
-            return "fewer than three primaries have no minority: give --option shards=3"
+            return (
+                "isolating a minority of primaries needs at least three shards; pass --option "
+                "shards=3"
+            )
         return lacking(
             target, env, environment=LINKS if kind in ("", "client") else CUTS,
             capability=LOG if kind in LOG_KINDS else CLUSTER if kind in CLUSTER_KINDS else None,
@@ -172,8 +174,9 @@ class Partition:
             if all(_fits(system, kind, grudge, each, chance) for each in assumed):
                 return {"kind": kind, "grudge": grudges.as_json(grudge)}
         raise UsageError(
-            f"--nemesis {self.name}: among {len(system.env.nodes)} nodes it does not cut a link in "
-            "use, or cuts more than the target tolerates"
+            f"--nemesis {self.name}: with {len(system.env.nodes)} nodes, this partition would "
+            "either block no link that is in use, or block more links than the target is "
+            "designed to tolerate"
         )
 
     async def inject(self, system: System[Environment, Target], arguments: Arguments) -> Cut:

@@ -21,7 +21,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.targets import Target
 
-PAUSES = (CanPause, "can't stop processes")
+PAUSES = (CanPause, "cannot pause processes")
 PING = b"*1\r\n$4\r\nPING\r\n"
 
 

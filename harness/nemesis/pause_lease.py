@@ -38,7 +38,9 @@ class PauseAtLease:
     takes = PauseLeaseArguments
 
     def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, environment=PAUSES, capability=(HasLease, "has no leases"))
+        return lacking(
+            target, env, environment=PAUSES, capability=(HasLease, "does not use leader leases")
+        )
 
     def draw(self, chance: DrawContext, system: System[CanPause, HasLease]) -> Arguments:
         lease_ms = system.target.lease_ms

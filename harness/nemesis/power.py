@@ -18,7 +18,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 from harness.targets import Target
 
-POWER = (CanCutPower, "can't cut the power of machines")
+POWER = (CanCutPower, "cannot simulate power failures")
 
 
 class PowerLoss:

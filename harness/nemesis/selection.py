@@ -23,10 +23,10 @@ def possible(text: str, faults: Sequence[Fault], target: Target, env: Environmen
         found = [f for f in faults if f.traits.in_all and f.available(target, env) is None]
         found = [f for f in found if not (f.traits.preloads and isinstance(env, Preloads))]
         if not found:
-            raise UsageError(f"--nemesis all: the {env.name} environment injects no faults")
+            raise UsageError(f"--nemesis all: no fault is available in the {env.name} environment")
         return found
     for fault in faults:
         reason = fault.available(target, env)
         if reason is not None:
-            raise UsageError(f"--nemesis {fault.name}: not possible here: {reason}")
+            raise UsageError(f"--nemesis {fault.name}: this fault is not available: {reason}")
     return in_order(faults)

@@ -27,8 +27,8 @@ from harness.nemesis.system import System
 from harness.targets import Target
 
 DELAY_MS = 100
-CUTS = (CanPartition, "can't cut or slow down links between nodes")
-LINKS = ((CanPartition, CanCutClients), "can't cut or slow down links")
+CUTS = (CanPartition, "cannot block or delay traffic between nodes")
+LINKS = ((CanPartition, CanCutClients), "cannot block or delay network traffic")
 
 
 class Delay(links.OfLinks):
@@ -85,7 +85,7 @@ class Slow:
 def only_clients(system: System[Any, Any]) -> str | None:
     """Return why links between nodes can't be slowed down; None if they can."""
     if not system.cuts_nodes:
-        return f"the {system.env.name} environment does not reach the links between nodes"
+        return f"the {system.env.name} environment cannot affect traffic between nodes"
     network = system.network
     return network.why_not_nodes if isinstance(network, SlowsClientsOnly) else None
 

@@ -12,7 +12,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skip
 from harness.nemesis.system import System
 from harness.targets import HasLease, Target
 
-SLOWS = (CanSlowDisks, "can't slow down disks")
+SLOWS = (CanSlowDisks, "cannot slow down disks")
 SYNCS = "the time of syncs"  # which one fault at a time borrows
 FSYNC_MS = 60
 SYNCS_A_LEASE = 10  # where leases are long, syncs may be slower

@@ -18,7 +18,7 @@ from harness.targets import Failover, HandsOver, Target, Upgradable
 
 BETWEEN_MS = 500
 RELIEVE_NS = 8 * 10**9
-STARTS = (CanStart, "does not start the nodes")
+STARTS = (CanStart, "only attaches to running nodes, and cannot start new processes")
 
 
 class UpgradeArguments(TypedDict):
@@ -38,10 +38,10 @@ class Upgrade:
 
     def available(self, target: Target, env: Environment) -> str | None:
         reason = lacking(target, env, environment=STARTS) or lacking(
-            target, env, environment=KILLS, capability=(Upgradable, "has one version")
+            target, env, environment=KILLS, capability=(Upgradable, "does not support upgrades")
         )
         if reason is None and not (isinstance(target, Upgradable) and target.upgradable):
-            return "it has no other version: give --option upgrade-to=PATH"
+            return "there is no version to upgrade to; pass --option upgrade-to=PATH"
         return reason
 
     def draw(self, chance: DrawContext, system: System[CanKill, Upgradable]) -> Arguments:

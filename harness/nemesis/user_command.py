@@ -40,10 +40,10 @@ def parse_command(name: str, text: str) -> dict[str, str]:
     parts = dict(zip(pieces[1::2], (p.strip() for p in pieces[2::2]), strict=True))
     missing = [part for part in PARTS if not parts.get(part)]
     if missing or pieces[0].strip():
+        problem = f"missing {', '.join(missing)}" if missing else f"unexpected text {pieces[0]!r}"
         raise UsageError(
-            f"--fault-command {name}: give 'begin=…;heal=…;probe=…', where probe succeeds while "
-            f"the fault is in effect; {', '.join(missing) or repr(pieces[0])} is "
-            f"{'missing' if missing else 'none of these'}"
+            f"--fault-command {name}: {problem}; expected 'begin=…;heal=…;probe=…', where the "
+            "probe command succeeds while the fault is active"
         )
     return parts
 
@@ -73,7 +73,11 @@ class UserCommand:
         self._commands = parse_command(name, text)
 
     def available(self, target: Target, env: Environment) -> str | None:
-        return "it acts on real servers, not on a simulation" if env.simulated else None
+        return (
+            "commands from --fault-command need real servers, and cannot run in a simulation"
+            if env.simulated
+            else None
+        )
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
         return {}
@@ -82,7 +86,9 @@ class UserCommand:
         variables = _variables(system)
         commanded = Commanded(self.name, self._commands, variables, system)
         if self.name in system.borrowed:
-            raise Skipped("it is in effect already, and its commands know one state of it only")
+            raise Skipped(
+                "this fault is already active, and a --fault-command fault cannot overlap itself"
+            )
         system.borrowed.add(self.name)
         async with rolled_back_on_failure(commanded):
             await commanded.begin()
@@ -137,7 +143,8 @@ class Commanded:
         while (await self._probe()).effective:
             if self._system.env.now() > deadline:
                 raise EnvironmentFailed(
-                    f"`{self._commands['heal']}` ended, but the probe still succeeds"
+                    "the fault is still active: the probe command still succeeds after the heal "
+                    f"command `{self._commands['heal']}`"
                 )
             await asyncio.sleep(0.1)
 
@@ -177,7 +184,9 @@ async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
             async with asyncio.timeout(COMMAND_S):
                 await process.wait()
         except TimeoutError as e:
-            raise EnvironmentFailed(f"`{command}` took more than {COMMAND_S:g} s") from e
+            raise EnvironmentFailed(
+                f"the fault command `{command}` timed out after {COMMAND_S:g} s"
+            ) from e
         finally:
             if process.returncode is None:  # what it has started must not go on either
                 with contextlib.suppress(ProcessLookupError):
@@ -186,5 +195,7 @@ async def _run(command: str, step: str, variables: Mapping[str, str]) -> str:
         output.seek(0)
         said = output.read().decode(errors="replace").strip()[-SHOWN:]
     if process.returncode != 0:
-        raise EnvironmentFailed(f"`{command}` failed with exit code {process.returncode}: {said}")
+        raise EnvironmentFailed(
+            f"the fault command `{command}` failed with exit code {process.returncode}: {said}"
+        )
     return said

@@ -129,12 +129,12 @@ def check(victim: str, system: System[Any, Any]) -> None:
     found = _ROLE.fullmatch(victim)
     if victim not in system.env.processes and found is None:
         raise UsageError(
-            f"{victim!r} is not a process: give primary, `replica 1`, `helper 1`, or one of "
+            f"unknown process {victim!r}; choose from: primary, 'replica 1', 'helper 1', "
             f"{', '.join(system.env.processes)}"
         )
     if found is not None and found[4] and system.target.topology().shard_named(found[4]) is None:
         shards = ", ".join(shard.name for shard in system.target.topology().shards)
-        raise UsageError(f"{victim!r}: there is no shard {found[4]}, only {shards}")
+        raise UsageError(f"{victim!r}: unknown shard {found[4]!r}; choose from: {shards}")
 
 
 # The type of an argument that names a victim; `check` validates a user's text.

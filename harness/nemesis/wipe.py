@@ -23,8 +23,8 @@ from harness.nemesis.system import System
 from harness.targets import HasLog, Target
 
 READMITTED_NS = 20 * 10**9
-WIPES = (CanWipe, "can't erase disks")
-LOG = (HasLog, "has no log of its own")
+WIPES = (CanWipe, "cannot erase disks")
+LOG = (HasLog, "has no separate transaction log")
 
 
 class WipeArguments(TypedDict):
@@ -90,7 +90,9 @@ class Wiped:
         began = system.env.now()
         while not await system.target.readmitted(process):
             if system.env.now() - began > READMITTED_NS:
-                raise EnvironmentFailed(f"{process} was not readmitted")
+                raise EnvironmentFailed(
+                    f"{process} did not rejoin the transaction log as a voting member in time"
+                )
             await asyncio.sleep(0.05)
         system.wiped.discard(process)
         readmitted_ms = round((system.env.now() - began) / 1e6)

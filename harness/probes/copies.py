@@ -150,7 +150,7 @@ class _Node:
     def _accept(self, command: str, reply: Any) -> None:
         """Raise `CannotCompare` for an error reply."""
         if isinstance(reply, Exception):
-            raise CannotCompare(f"{self.name} does not answer {command}: {reply}")
+            raise CannotCompare(f"{self.name} returned an error for {command}: {reply}")
 
     async def close(self) -> None:
         if self._connection is not None:
@@ -170,7 +170,7 @@ class _Node:
             raise CannotCompare(f"{self.name}: {e}") from e
         at = 1 if name == "primary" else 4
         if len(role) <= at:
-            raise CannotCompare(f"{self.name} answered ROLE {role}")
+            raise CannotCompare(f"{self.name} returned a malformed reply to ROLE: {role}")
         connected = name == "primary" or role[3] == "connected"
         offset = self._integer("ROLE", role[at]) if connected else -1
         return name, history[1] if history else "", offset
@@ -181,7 +181,7 @@ class _Node:
         try:
             seconds, micros = map(int, replies.array("TIME", now, length=2))
         except (WrongReply, ValueError, TypeError) as e:
-            raise CannotCompare(f"{self.name} does not answer TIME: {e}") from e
+            raise CannotCompare(f"{self.name} returned a malformed reply to TIME: {e}") from e
         return seconds * 1000 + micros // 1000
 
     async def held(self, keys: Sequence[str]) -> dict[str, _Held]:
@@ -208,7 +208,9 @@ class _Node:
                     stream_of(value) if type == "stream" else (_comparable(type, value), ())
                 )
             except (ValueError, TypeError, LookupError) as e:
-                raise CannotCompare(f"{self.name}: {type} {key} has an odd reply: {e}") from e
+                raise CannotCompare(
+                    f"{self.name} returned a malformed value for the {type} {key}: {e}"
+                ) from e
             held[key] = _Held(type, made, deadlines[key], fields.get(key, ()), consumers)
         return held
 
@@ -252,7 +254,9 @@ class _Node:
         for command, reply in zip(commands, found, strict=True):
             self._accept(f"{command[0]} {command[1]}", reply)
             if not isinstance(reply, (list, NoneType)):
-                raise CannotCompare(f"{self.name} answered {command[0]} {command[1]} {reply}")
+                raise CannotCompare(
+                    f"{self.name} returned a malformed reply to {command[0]} {command[1]}: {reply}"
+                )
         return [reply or [] for reply in found]
 
     async def _has(self, *command: Any) -> bool:
@@ -312,11 +316,11 @@ async def _catch_up(primary: _Node, replicas: Sequence[_Node], now_s: Callable[[
             if offset >= wanted and follows:
                 break
             if now_s() > deadline:
-                where = f"is at {offset}" if offset >= 0 else "is not connected"
-                where += "" if follows else " in another history"
+                where = f"is at offset {offset}" if offset >= 0 else "is not connected"
+                where += "" if follows else " under a different replication ID"
                 raise CannotCompare(
-                    f"{replica.name} did not reach offset {wanted} of {primary.name} within "
-                    f"{CATCH_UP_S:g} s: it {where}"
+                    f"{replica.name} did not catch up with {primary.name} (replication offset "
+                    f"{wanted}) within {CATCH_UP_S:g} s: it {where}"
                 )
             await asyncio.sleep(POLL_S)
 
@@ -342,7 +346,7 @@ async def _looks(
             )  # fmt: skip
         await asyncio.sleep(PAUSE_S)
         looked = list(dict.fromkeys(key for _, key in differences))
-    raise CannotCompare(f"the differences between nodes still changed after {LOOKS_MAX} looks")
+    raise CannotCompare(f"the data on the nodes was still changing after {LOOKS_MAX} comparisons")
 
 
 def _told(primary: str, differences: _Differences) -> list[Difference]:

@@ -109,7 +109,7 @@ class Others:
         info, clients = replies
         if isinstance(info, Exception) or "cmdstat_" not in str(info):
             why = f": {info}" if isinstance(info, Exception) else ""
-            self._untold = f"{node} does not tell what it has executed{why}"
+            self._untold = f"{node} does not report command statistics (INFO commandstats){why}"
             return
         its = dict(_FIELD.findall(info))
         if its.get("role") == "master":
@@ -165,7 +165,7 @@ class Others:
         names |= {name for met in self._met.values() for name in met.sent}
         writing = await self._writing(sorted(names))
         if writing is None:
-            return OthersSeen(untold="no server tells which commands write")
+            return OthersSeen(untold="no server reports which commands are writes")
         writers = [m for m in self._met.values() if not writing.isdisjoint(m.sent)]
         readers = [m for m in self._met.values() if m not in writers and m.looks > 1]
         recorded = Counter(executed)

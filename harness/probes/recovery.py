@@ -107,4 +107,4 @@ async def _await_write(
             finally:
                 await connection.close()
         await asyncio.sleep(EVERY_S)
-    raise EnvironmentFailed(f"{shard.name} takes no writes: {error}")
+    raise EnvironmentFailed(f"shard {shard.name} does not accept writes: {error}")

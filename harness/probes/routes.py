@@ -149,7 +149,7 @@ def _wrong(told: Mapping[str, _Answers], *, whole: bool) -> Iterator[str]:
     for node, its in told.items():
         for command, view in its.views.items():
             for what in _wrong_of(view, by_id, primaries, owner, whole=whole):
-                yield f"{command} of {node} {what}"
+                yield f"{command} on {node} {what}"
         at = {address: by_id.get(id) for id, address in its.addresses}
         if at:  # else nobody knows whose addresses these are
             yield from _wrong_redirections(node, its, at, owner)
@@ -217,18 +217,21 @@ def _wrong_of(
     if view is None:
         return
     if (named := sum(last + 1 - first for first, last, *_ in view)) != SLOTS:
-        yield f"names {named} of {SLOTS} slots"
+        yield f"lists {named} slots instead of {SLOTS}"
     for first, last, primary, others in view:
         if not whole and primary not in by_id:
             continue
         node = by_id.get(primary, "an unknown node")
         serves = [its for slot, its in owner.items() if first <= slot <= last]
         if node not in primaries:
-            yield f"names {node} as the primary of slots {first}-{last}, which is none"
+            yield (
+                f"lists {node} as the primary for slots {first}-{last}, but that node is not a "
+                "primary"
+            )
         elif any(its != node for its in serves):
-            yield f"names {node} for slots {first}-{last}, of which {serves[0]} serves some"
+            yield f"lists {node} for slots {first}-{last}, but {serves[0]} serves some of them"
         for other in {by_id[id] for id in others if id in by_id} & primaries:
-            yield f"names {other}, which is a primary, as a replica for slots {first}-{last}"
+            yield f"lists {other} as a replica for slots {first}-{last}, but {other} is a primary"
 
 
 def _wrong_redirections(
@@ -245,7 +248,7 @@ def _wrong_redirections(
             to = at.get((answer.host, answer.port))
             if to != owner[slot]:
                 where = to or f"{answer.host}:{answer.port}"
-                yield f"{node} sends clients of slot {slot} to {where}, but {owner[slot]} serves it"
+                yield f"{node} redirects slot {slot} to {where}, but {owner[slot]} serves that slot"
 
 
 def _wrong_reads(
@@ -256,7 +259,7 @@ def _wrong_reads(
         for first, last, primary, others in its.views["CLUSTER SLOTS"] or ():
             members = [by_id.get(id) for id in (primary, *others)]
             if first <= slot <= last and node not in members:
-                yield f"{node} answers reads of slot {slot}, which {owner[slot]} serves"
+                yield f"{node} serves reads for slot {slot}, which belongs to {owner[slot]}"
 
 
 def _wrong_role(
@@ -265,7 +268,7 @@ def _wrong_role(
     """Yield what is wrong with ROLE and INFO, which must say the same."""
     info = dict(line.split(":", 1) for line in str(its.info).splitlines() if ":" in line)
     if not isinstance(its.info, Exception) and info.get("role") != its.role[0]:
-        yield f"ROLE of {node} says {its.role[0]}, and INFO {info.get('role')}"
+        yield f"{node} reports {its.role[0]} in ROLE, but {info.get('role')} in INFO"
     if its.is_primary:
         return
     for command, host, port in (
@@ -274,4 +277,7 @@ def _wrong_role(
     ):
         primary = at.get((str(host), int(port)))
         if primary is not None and primary not in primaries:
-            yield f"{command} of {node} names {primary} as its primary, which is none"
+            yield (
+                f"{command} on {node} lists {primary} as its primary, but {primary} is not a "
+                "primary"
+            )

@@ -40,7 +40,7 @@ async def apply(run: RunContext) -> None:
         variables(env, run.target, run.spec.application_variables),
         lambda pid, guard: env.guard_group(pid, guard=guard),
     )
-    run.begin("apply", "the application runs")
+    run.begin("apply", "running the application")
     async with recorded(run, env):
         use = _Use(run, env, program)
         try:
@@ -54,8 +54,11 @@ async def apply(run: RunContext) -> None:
 def unheard(heard: Heard) -> str:
     """Return what it means that no write was heard."""
     if heard.commands:
-        return f"the application wrote nothing: {heard.commands} commands only read or asked"
-    return "the application said nothing to the database: it must connect to REDIS_URL"
+        return f"the application sent {heard.commands} commands, but none of them was a write"
+    return (
+        "the application sent no commands to the database; make sure that it connects to the "
+        "address in the REDIS_URL environment variable"
+    )
 
 
 class _Use:

@@ -18,7 +18,7 @@ from harness.topology import slot_of
 
 async def ask_nodes(run: RunContext) -> None:
     """Compare what the nodes have, and note what the target tells of its own part in that."""
-    run.begin("ask-nodes", "comparing what the nodes have")
+    run.begin("ask-nodes", "comparing the data on all nodes")
     target = run.target
     absent = await gone(target, run.env, run.primaries.seen)
     if isinstance(target, MovesSlots) and len(target.topology().shards) > 1:

@@ -91,7 +91,10 @@ def assemble(
         ),
     )
     if spec.clients is not None and isinstance(target, Guiding):
-        raise UsageError(f"--clients: those of target {spec.target} ask the servers: leave it out")
+        raise UsageError(
+            f"--clients cannot be used with target {spec.target}, whose clients discover the "
+            "primary by querying the servers"
+        )
     moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values())
     workload = _workload(spec, env, target, folder, asked.workload, moving=moving)
     _check_processes(spec, env, workload)
@@ -104,7 +107,9 @@ def assemble(
         made = complete(given, spec, system, asked.faults, where)
     if plan is not None and plan.operations is not None:
         if spec.client_processes is not None:
-            raise UsageError(f"{where} has operations: leave out --client-processes")
+            raise UsageError(
+                f"{where} lists individual operations, so it cannot be used with --client-processes"
+            )
         check_operations(plan.operations, spec, where)
         made = msgspec.structs.replace(made, operations=plan.operations)
     if isinstance(env, Preloads) and any(asked.faults[k].traits.preloads for k in made.kinds):
@@ -136,11 +141,14 @@ def _check_processes(spec: Spec, env: Environment, workload: Workload) -> None:
     if spec.client_processes is None:
         return
     if env.simulated:
-        raise UsageError("--client-processes: a simulation is one process: leave it out")
+        raise UsageError(
+            "--client-processes cannot be used in a simulation, which runs in a single process"
+        )
     if not isinstance(workload, Divisible):
         raise UsageError(
-            f"--client-processes: the clients of {spec.workload} share what they know: give "
-            "--workload register, set, counter, bank, lock, list-append or rw-register"
+            f"--client-processes cannot be used with workload {spec.workload}, whose clients "
+            "share state; use --workload register, set, counter, bank, lock, list-append or "
+            "rw-register"
         )
 
 
@@ -171,7 +179,8 @@ def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | N
     )
     if spec.nodes is not None and len(env.nodes) != spec.nodes:
         raise UsageError(
-            f"--nodes {spec.nodes}: --env {env.name} has {len(env.nodes)} nodes: leave it out"
+            f"--nodes {spec.nodes} does not match the {len(env.nodes)} nodes of --env {env.name}; "
+            "remove --nodes"
         )
     if trace is not None and not isinstance(env, CanReplay):
         raise UsageError("--trace requires --env simulated")
@@ -186,12 +195,13 @@ def _refuse_login(spec: Spec) -> None:
     for flag, value in given.items():
         if value:
             raise UsageError(
-                f"{flag} is for servers that already run: give --nodes host:port,…, or leave it out"
+                f"{flag} applies only to servers that are already running; pass their addresses "
+                f"with --nodes host:port,…, or remove {flag}"
             )
     if spec.tls and not spec.is_recorded:
         raise UsageError(
-            "--tls is for servers that already run, and for programs of yours: give --nodes "
-            "host:port,…, --application or --driver"
+            "--tls requires either running servers (--nodes host:port,…) or your own client "
+            "program (--application or --driver)"
         )
 
 
@@ -203,7 +213,10 @@ def _admit(env: Environment, spec: Spec, folder: Path) -> None:
     if spec.driver is not None:
         program_of(command_of(spec.driver), "--driver")
     if not isinstance(env, ServesApplications):
-        raise UsageError(f"--env {env.name}: programs of yours do not reach its servers")
+        raise UsageError(
+            f"--env {env.name} cannot be used with external client programs, because they cannot "
+            "connect to its servers"
+        )
     env.admit(folder / TRAFFIC, tls=spec.tls)
 
 
@@ -211,7 +224,10 @@ def _check_replicas(spec: Spec, concern: WriteConcern, target: Target) -> None:
     """Raise `UsageError` for a write concern that wants more replicas than there are."""
     replicas = min((len(shard.nodes) - 1 for shard in target.topology().shards), default=None)
     if replicas is not None and concern.replicas > replicas:
-        raise UsageError(f"--write-concern {spec.write_concern}: a primary has {replicas} replicas")
+        raise UsageError(
+            f"--write-concern {spec.write_concern} requires more replicas than are available: a "
+            f"primary has only {replicas}"
+        )
 
 
 def _replicas_of(target: Target, keys: Sequence[str]) -> int:

@@ -35,10 +35,10 @@ async def look_for_crashes(run: RunContext) -> None:
     for broken in broken_in(target, logs):
         run.note(broken)
     for helper in await run.env.helpers_ended():
-        run.note(ProcessEnded(process=helper, what="ended during the run"))
+        run.note(ProcessEnded(process=helper, what="exited during the run"))
     for process, text in sorted(logs.items()):
         if text is None:
-            run.note(Doubt(what=f"the log of {process} vanished or was cut short"))
+            run.note(Doubt(what=f"the log file of {process} was deleted or truncated"))
             continue
         for alarm in (*target.alarms, *target.damage):
             if alarm in text:
@@ -61,5 +61,5 @@ async def _logs(run: RunContext) -> Mapping[str, str | None]:
     try:
         return await run.env.logs()
     except EnvironmentFailed as e:
-        run.note(Doubt(what=f"the logs can't be read: {e}"))
+        run.note(Doubt(what=f"cannot read the server logs: {e}"))
         return {}

@@ -48,7 +48,7 @@ class Beside:
     async def others(self, recording: Recording, *, whole: bool) -> OthersSeen:
         """Return what others did. `whole`: all that the application said was recorded."""
         if not whole:
-            return OthersSeen(untold="not all that the application said was recorded")
+            return OthersSeen(untold="some of the application's traffic was not recorded")
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
         return await self._others.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()

@@ -121,12 +121,12 @@ async def _attend(run: RunContext, child: _Child) -> None:
             await asyncio.wait([said], timeout=LOOK_S)
         last = msgspec.json.decode(said.result(), type=_Last)
     except (OSError, msgspec.DecodeError):
-        last = _Last(error="it was killed")
+        last = _Last(error="the process was killed")
     finally:
         said.cancel()
         writer.close()
     if last.error:
-        raise EnvironmentFailed(f"a process of clients has ended: {last.error}")
+        raise EnvironmentFailed(f"a client process failed: {last.error}")
     run.keys.update(dict.fromkeys(last.other_keys))
 
 

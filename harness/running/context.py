@@ -147,7 +147,7 @@ class RunContext:
         """Query the primary of a shard. Raises `EnvironmentFailed`."""
         primary = shard.primary
         if primary is None:
-            raise EnvironmentFailed("no node claims to be the primary")
+            raise EnvironmentFailed("no node reports that it is the primary")
         connection = self.target.open_to(primary, self.env.client_hosts[0])
         try:
             async with asyncio.timeout(timeout_s):

@@ -62,7 +62,7 @@ def _of_process(
         if unexpected:
             quote = next((each.quote for each in crashes if each.fatal), "")
             quote = quote or tail("\n".join(log), 1)[:MAX_QUOTE_CHARS]
-            what = "ended by itself" + ("" if code is None else f" with code {code}")
+            what = "exited unexpectedly" + ("" if code is None else f" with code {code}")
             what += f": {quote}" if quote else ""
             yield ProcessEnded(process=process, code=code, what=what, at=until)
         for crash in crashes:

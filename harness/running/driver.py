@@ -97,7 +97,7 @@ async def _call(run: RunContext) -> None:
         command_of(run.spec.driver), run.folder.path / "logs" / "driver.log",
         variables(env, run.target), lambda pid, guard: env.guard_group(pid, guard=guard), FLAG,
     )  # fmt: skip
-    run.begin("call", "the driver is called")
+    run.begin("call", "running the workload through the driver")
     async with recorded(run, env):
         async with program.started(talks=True) as process:
             driver = Driver(process, program.log, program.hide)
@@ -105,13 +105,13 @@ async def _call(run: RunContext) -> None:
             await _play(run, driver, callers)
         made = list(callers.made.values())
         if not callers.answered.is_set():
-            why = driver.error or f"no call succeeded in {FIRST_S:g} s"
+            why = driver.error or f"no call to the driver succeeded within {FIRST_S:g} s"
             errors = [each.error for each in made if each.error is not None]
             last = (errors or program.said())[-1:]
             raise UsageError(": ".join([f"{FLAG} {run.spec.driver}", why, *last]))
     _note(run, made)
     if driver.error is not None:
-        run.note(Doubt(what=f"the driver could not be called until the end: {driver.error}"))
+        run.note(Doubt(what=f"the driver failed before the end of the run: {driver.error}"))
 
 
 async def _play(run: RunContext, driver: Driver, callers: _Callers) -> None:

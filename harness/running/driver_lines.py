@@ -13,7 +13,7 @@ import msgspec
 from harness.running.hiding import Hider
 from harness.workloads.driven import is_cached, key_of
 
-ENDED: Final = "it has ended"
+ENDED: Final = "the driver program exited"
 SHOWN: Final = 80  # characters of a line that is none
 GIVEN: Final = re.compile(r'null|"OK"|"?-?\d+"?')  # as servers answer the calls: no password
 
@@ -38,7 +38,7 @@ class Answer(msgspec.Struct):
         if self.error is not None:
             self.value = None
         elif self.value is msgspec.UNSET:
-            raise ValueError("neither a value nor an error")
+            raise ValueError("the reply has neither a value nor an error")
 
 
 def answers_in(line: bytes) -> Iterator[Answer]:
@@ -78,7 +78,10 @@ class Driver:
             self.error = ENDED
         except (msgspec.MsgspecError, ValueError, KeyError):  # also for a line that does not end
             text = self._hide(line).decode(errors="replace").strip()
-            self.error = f"it printed {text[:SHOWN]!r}, which answers nothing"
+            self.error = (
+                f"the driver program printed {text[:SHOWN]!r}, which is not a reply to a pending "
+                "call"
+            )
         for answered in self._waiting.values():
             answered.cancel()
 

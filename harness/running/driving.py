@@ -35,7 +35,7 @@ async def play(run: RunContext) -> None:
 async def drive(run: RunContext) -> None:
     """Let clients work while faults happen, until the time limit."""
     apart = run.spec.client_processes
-    run.begin("drive", "" if apart is None else f"clients work in {apart} processes")
+    run.begin("drive", "" if apart is None else f"running clients in {apart} processes")
     _begin_time(run)
     await run.watch_clocks()
     run.watch_rivals()
@@ -64,7 +64,7 @@ async def read_again(run: RunContext) -> None:
     final = run.workload.final()
     if final is None:
         return
-    run.begin("read-again", "reading everything once more")
+    run.begin("read-again", "reading all data again for the final check")
     run.note(FinalBegan())
     most = seconds(max(FINAL_S, run.spec.time_limit_s))
     await _interpret(run, TimeLimit(final, most), "final/")

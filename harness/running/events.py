@@ -52,4 +52,4 @@ class Channel:
             except Exception as e:
                 self._listeners = [each for each in self._listeners if each is not listener]
                 where = users_code.place(e) or users_code.said(e)
-                self(Message(f"a listener failed, and hears no more: {where}"))
+                self(Message(f"an event listener raised an exception and was removed: {where}"))

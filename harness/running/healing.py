@@ -20,7 +20,7 @@ HEALINGS = 3  # attempts to undo a fault
 
 async def heal(run: RunContext) -> None:
     """End all faults, and wait until writes succeed and replicas follow."""
-    run.begin("heal", "healing: waiting until writes succeed and replicas follow")
+    run.begin("heal", "healing: waiting for writes to succeed and replicas to catch up")
     await _end_faults(run)
     for number, fault in _never_begun(run.faults_left):
         run.note(

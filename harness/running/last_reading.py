@@ -37,7 +37,12 @@ def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterat
         unread = yield from _read(run, list(unread), numbers)
     if unread:
         many = f"{len(unread)} of the {len(written)} keys that the application wrote"
-        run.note(Doubt(what=f"{many} could not be read in the end: {next(iter(unread.values()))}"))
+        run.note(
+            Doubt(
+                what=f"{many} could not be read at the end of the run: "
+                f"{next(iter(unread.values()))}"
+            )
+        )
 
 
 def _read(
@@ -51,7 +56,7 @@ def _read(
         try:
             with _connected(run.env.control_address(node), credentials) as server:
                 refused = yield from read_all(server, node, keys, next(numbers))
-                unread.update({key: f"{node} said {why}" for key, why in refused.items()})
+                unread.update({key: f"{node} replied {why}" for key, why in refused.items()})
         except (OSError, EnvironmentFailed) as e:
             unread.update({(db, key): f"{node}: {e}" for db, its in keys.items() for key in its})
     return unread
@@ -72,7 +77,7 @@ def _by_node(
             continue
         shard = topology.of_keys([key.decode("latin-1")])
         if shard is None or shard.primary is None:
-            without[database, key] = "no node claims to be their primary"
+            without[database, key] = "no node reports that it is the primary for these keys"
         else:
             found.setdefault(shard.primary, {}).setdefault(database, []).append(key)
     return found, without

@@ -47,7 +47,7 @@ async def tell(run: RunContext, env: ServesApplications, over: asyncio.Event) ->
         active = ", ".join(ended.fault for ended in run.nemesis.healing())
         run.emit(
             Going(
-                f"{run.now() / 1e9:3.0f} s  {heard.commands} commands, "
-                f"{heard.writes} may write  {active or 'no fault'}"
+                f"{run.now() / 1e9:3.0f} s  {heard.commands} commands, {heard.writes} possible "
+                f"writes  {active or 'no fault'}"
             )
         )

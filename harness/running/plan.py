@@ -69,8 +69,9 @@ def draw_plan(
     harmful = [f for f in faults if f.traits.disturbs & depends]
     if not harmful:
         raise UsageError(
-            f"--nemesis {spec.nemesis}: {system.target.name} and workload {spec.workload} do not "
-            f"depend on {_words(faults)}: such a run can't show a violation; add another fault"
+            f"--nemesis {spec.nemesis} cannot cause a violation: it affects only "
+            f"{_words(faults)}, which neither target {system.target.name} nor workload "
+            f"{spec.workload} depends on; add another fault"
         )
     rng = stream(spec.seed, "faults")
     names = {f.name for f in harmful}
@@ -79,8 +80,8 @@ def draw_plan(
         if names.intersection(plan.kinds):
             return plan
     raise UsageError(
-        f"--nemesis {spec.nemesis}: no fault that could hurt {system.target.name} has room in "
-        f"{spec.time_limit_s:g} s: give more --time-limit, or less --interval"
+        f"--nemesis {spec.nemesis}: a run of {spec.time_limit_s:g} s is too short for any fault "
+        f"that could affect {system.target.name}; increase --time-limit or decrease --interval"
     )
 
 
@@ -244,13 +245,16 @@ def read_whole_plan(path: Path) -> Plan:
             faults=faults, operations=msgspec.convert(found, tuple[PlannedOperation, ...] | None)
         )
     except OSError as e:
-        raise UsageError(f"--plan: can't read {path}: {e.strerror}") from e
+        raise UsageError(f"--plan: cannot read {path}: {e.strerror}") from e
     except HistoryError as e:
-        raise UsageError(f"--plan {path}: the run's faults are in its history: {e}") from e
+        raise UsageError(
+            f"--plan {path}: the run's faults are in its history, which cannot be read: {e}"
+        ) from e
     except (msgspec.MsgspecError, UnicodeError) as e:
         raise UsageError(
-            f"--plan {path}: not a list of {{at_s, fault, arguments, until_s}}, nor an object with "
-            f"that as `plan` and {{at_s, client, f, value}} as `operations`: {e}"
+            f"--plan {path}: expected a list of {{at_s, fault, arguments, until_s}}, or an object "
+            f"with that list as `plan` and a list of {{at_s, client, f, value}} as `operations`: "
+            f"{e}"
         ) from e
 
 
@@ -271,7 +275,9 @@ def check_operations(given: Sequence[PlannedOperation], spec: Spec, where: str) 
     for number, each in enumerate(given, 1):
         at = f"{where}, operation {number} ({each.f})"
         if not 0 <= each.at_s < spec.time_limit_s:
-            raise UsageError(f"{at}: at_s is not within --time-limit {spec.time_limit_s:g}")
+            raise UsageError(
+                f"{at}: at_s must be between 0 and the --time-limit of {spec.time_limit_s:g} s"
+            )
         if not 0 <= each.client < spec.concurrency:
             raise UsageError(
                 f"{at}: client must be at least 0, and less than --concurrency {spec.concurrency}"
@@ -294,14 +300,16 @@ def complete(
         found = kinds[each.fault]
         reason = found.available(system.target, system.env)
         if reason is not None:
-            raise UsageError(f"{at}: not possible here: {reason}")
+            raise UsageError(f"{at}: this fault is not available: {reason}")
         if not 0 <= each.at_s < each.until_s <= LATEST_S or each.until_s - each.at_s < LEAST_S:
             raise UsageError(
-                f"{at}: at_s must be at least 0, and until_s at least {LEAST_S:g} s later and at "
-                f"most {LATEST_S:g}"
+                f"{at}: at_s must be at least 0, and until_s must be at least {LEAST_S:g} s after "
+                f"at_s and at most {LATEST_S:g}"
             )
         if each.at_s >= spec.time_limit_s:
-            raise UsageError(f"{at}: at_s is not within --time-limit {spec.time_limit_s:g}")
+            raise UsageError(
+                f"{at}: at_s must be between 0 and the --time-limit of {spec.time_limit_s:g} s"
+            )
         rng = stream(spec.seed, f"faults/{number}")
         arguments = completed(at, found, each.arguments, rng, system)
         faults.append(msgspec.structs.replace(each, arguments=arguments))
@@ -324,7 +332,10 @@ def completed(
         drawn = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
         whole = {name: its for name, its in drawn.items() if name not in optional} | given
     if fault.takes is Grudges and len(given) == 1:
-        raise UsageError(f"{where}: give kind and grudge, or neither, or a fault partition-KIND")
+        raise UsageError(
+            f"{where}: set both 'kind' and 'grudge' or neither, or use a partition-KIND fault "
+            "such as partition-primary"
+        )
     try:
         msgspec.convert(whole, fault.takes)
         for name, hint in get_type_hints(fault.takes, include_extras=True).items():

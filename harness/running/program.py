@@ -43,7 +43,7 @@ def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
     except ValueError as e:
         raise UsageError(f"{flag} {command}: {e}") from e
     if not words:
-        raise UsageError(f"{flag}: give a command")
+        raise UsageError(f"{flag}: the command is empty")
     return words
 
 
@@ -54,8 +54,9 @@ def program_of(command: str, flag: str = FLAG) -> str:
     found = shutil.which(name)
     if found is None:
         raise UsageError(
-            f"{flag}: can't run {name}: no such program; one of a virtual environment needs "
-            "its path, or the environment activated, and a shell's own command needs sh -c '…'"
+            f"{flag}: cannot run {name!r}: program not found. For a program in a virtual "
+            "environment, use its full path or activate the environment. For a shell builtin, "
+            "use sh -c '…'"
         )
     return found
 
@@ -96,7 +97,7 @@ class Program:
                     stderr=log, env=self._env, start_new_session=True,
                 )  # fmt: skip
             except OSError as e:
-                raise UsageError(f"{self._flag}: can't run {self._argv[0]}: {e.strerror}") from e
+                raise UsageError(f"{self._flag}: cannot run {self._argv[0]!r}: {e.strerror}") from e
             try:
                 await self._guard(process.pid, True)
                 yield process

@@ -107,17 +107,17 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
         tls_cert=spec.tls_cert,
     )  # fmt: skip
-    needs = {"tls_ca": "certificates in PEM", "tls_cert": "a certificate and its key"}
+    needs = {"tls_ca": "PEM certificates", "tls_cert": "a PEM certificate and its private key"}
     for name, what in needs.items():
         file = getattr(spec, name)
         if file is None:
             continue
         if not Path(file).is_file():
-            raise UsageError(f"--{FLAGS[name]} {file}: there is no such file")
+            raise UsageError(f"--{FLAGS[name]} {file}: file not found")
         try:
             Credentials(**{name: file}).context()
         except OSError as e:
-            raise UsageError(f"--{FLAGS[name]} {file}: it needs {what}") from e
+            raise UsageError(f"--{FLAGS[name]} {file}: the file must contain {what}") from e
     return made
 
 
@@ -125,13 +125,19 @@ def _target(spec: Spec, kind: Any) -> Any:
     """Return the class of the target, given the one that the spec names. Raises `UsageError`."""
     bugs = getattr(kind, "bugs", {})
     if spec.bug is not None and not bugs:
-        raise UsageError(f"--bug: target {spec.target} has none: see `harness list`")
+        raise UsageError(
+            f"--bug: target {spec.target} has no deliberate bugs; `harness list` shows the "
+            "available bugs"
+        )
     if spec.bug is not None and spec.bug not in bugs:
-        raise UsageError(f"--bug {spec.bug}: {spec.target} has {', '.join(bugs)}")
+        raise UsageError(
+            f"--bug {spec.bug}: unknown bug for target {spec.target}; choose from: "
+            f"{', '.join(bugs)}"
+        )
     if spec.program is None:
         return kind
     if not isinstance(kind, StartedByCommand):
-        raise UsageError(f"--command: it does not start target {spec.target}: leave out --target")
+        raise UsageError(f"--command cannot be used with target {spec.target}; remove --target")
     return kind.by_command
 
 
@@ -144,8 +150,8 @@ def _concern(spec: Spec) -> WriteConcern | None:
     concern = parse_concern(spec.write_concern)
     if concern is not None and spec.timeout_s is not None and spec.timeout_s < LEAST_TIMEOUT_S:
         raise UsageError(
-            f"--write-concern needs a --timeout of {LEAST_TIMEOUT_S:g} or more: the server "
-            "may take that long to tell who has a write"
+            f"--write-concern requires a --timeout of at least {LEAST_TIMEOUT_S:g} s, because the "
+            "server can take that long to confirm a write"
         )
     return concern
 
@@ -158,8 +164,10 @@ def model_of_commands(server: str) -> Any:
 def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
     """Raise `UsageError` for options that the environment does not declare."""
     for name in spec.env_options.keys() - declared.keys():
-        has = ", ".join(declared) or "no options of its own"
-        raise UsageError(f"--env-option {name}: --env {spec.environment} has {has}")
+        has = ", ".join(declared) or "none"
+        raise UsageError(
+            f"--env-option {name}: unknown option for --env {spec.environment} (available: {has})"
+        )
 
 
 # --- recorded runs

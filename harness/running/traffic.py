@@ -115,12 +115,12 @@ async def write(
 ) -> None:
     """Write what was said, and what was recorded meanwhile. `last`: see `operations`. `found`: on
     servers that ran already."""
-    run.begin("read-traffic", "reading what the application said")
+    run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
     try:
         await env.end_recording()
     except EnvironmentFailed as e:
-        lost = f"not all that the application said was recorded: {e}"
+        lost = f"some of the application's traffic was not recorded: {e}"
         last = nothing_last  # it would find values that nobody was seen to write
     ahead_now_ms = await _clock_ahead_ms(run)
     moved_ms = 0 if ahead_now_ms is None else round(ahead_now_ms - ahead_ms)
@@ -147,15 +147,18 @@ def _left_out(recording: Recording) -> Iterator[str]:
     """Yield why not all that was recorded is judged."""
     if recording.cut is not None:
         yield (
-            f"only the first {recording.seen.commands} commands were judged, until "
-            f"{recording.cut / 1e9:.0f} s, as more would take too much memory: let the "
-            "application run for a shorter time, or say less"
+            f"only the first {recording.seen.commands} commands ({recording.cut / 1e9:.0f} s of "
+            "the run) were checked, because more would need too much memory; run the application "
+            "for a shorter time or with fewer commands"
         )
     lost = recording.seen.lost
     if lost:
         count, why = sum(lost.values()), next(iter(lost))
         some = "connections" if count > 1 else "connection"
-        yield f"{count} {some} could not be followed, so nothing later is judged: {why}"
+        yield (
+            f"the recorded traffic of {count} {some} could not be interpreted, so later commands "
+            f"were not checked: {why}"
+        )
 
 
 def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:

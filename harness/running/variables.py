@@ -97,4 +97,7 @@ def _filled(name: str, text: str, found: Mapping[str, str]) -> str:
         return text.format_map(known)
     except (KeyError, ValueError, IndexError, AttributeError) as e:
         has = ", ".join(f"{{{each}}}" for each in known)
-        raise UsageError(f"--application-variable {name}={text}: a value may have {has}") from e
+        raise UsageError(
+            f"--application-variable {name}={text}: invalid placeholder; available placeholders: "
+            f"{has}"
+        ) from e

@@ -46,7 +46,7 @@ class Application:
 
     def generator(self) -> Generator:
         raise UsageError(
-            "--workload application has no operations of its own: give --application COMMAND"
+            "--workload application needs a program to run; pass --application COMMAND"
         )
 
     def final(self) -> Generator | None:
@@ -73,4 +73,7 @@ class Application:
         return [key.decode("latin-1") for key in self._model.keys_of(op.f, words, seen)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        raise UsageError("the application sends its operations itself")
+        raise UsageError(
+            "--workload application only records the application's commands, and cannot send its "
+            "own"
+        )

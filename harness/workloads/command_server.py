@@ -36,13 +36,17 @@ async def ask_server(connection: RedisConnection, workload: str) -> Server:
     version = await _version(connection)
     model = model_of(version)
     if model.is_too_old:
-        raise UsageError(f"--workload {workload} knows Redis from 6.2 on, not {version}")
+        raise UsageError(
+            f"--workload {workload} requires Redis 6.2 or later, but the server is {version}"
+        )
     is_cluster = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
     ahead_ms = await _ahead_ms(connection)
     try:
         info = await connection.call("COMMAND")
     except rx.ResponseError as e:
-        raise UsageError(f"--workload {workload} needs the command COMMAND: {e}") from e
+        raise UsageError(
+            f"--workload {workload} requires the server to support COMMAND: {e}"
+        ) from e
     try:
         docs = await connection.call("COMMAND", "DOCS")
     except rx.ResponseError:  # before Redis 7.0
@@ -50,7 +54,10 @@ async def ask_server(connection: RedisConnection, workload: str) -> Server:
         info = with_own_subcommands(info, own)
     every = read_docs(docs, info)
     if {c.writes for c in every} != {False, True}:
-        raise UsageError(f"--workload {workload}: COMMAND lists no commands on keys")
+        raise UsageError(
+            f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
+            "and commands that write keys"
+        )
     return Server(model, every, is_cluster, ahead_ms)
 
 

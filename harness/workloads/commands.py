@@ -399,7 +399,9 @@ class CommandsWorkload:
         try:
             seen = [words, self._model.reply_to(op.f, words, plain_reply(reply))]
         except (ValueError, TypeError, LookupError) as e:
-            raise WrongReply(words[0], reply, "another shape of reply") from e
+            raise WrongReply(
+                words[0], reply, "a reply of the type that this command returns"
+            ) from e
         if times:
             seen += [times[0], self.time_ms() + 1]
         # What wrote was executed by a primary, whatever the node is by now.

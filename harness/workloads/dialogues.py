@@ -82,11 +82,13 @@ class Dialogues:
     def __init__(self, options: WorkloadOptions) -> None:
         if options.timeout_s is not None and options.timeout_s < self.least_timeout_s:
             raise UsageError(
-                f"--workload dialogues needs a --timeout of {self.least_timeout_s:g} or more: one "
-                f"may take {LONGEST_S:g} s"
+                f"--workload dialogues requires a --timeout of at least {self.least_timeout_s:g} "
+                f"s, because one command sequence can take {LONGEST_S:g} s"
             )
         if options.concern is not None:
-            raise UsageError("--workload dialogues sends no WAIT: leave out --write-concern")
+            raise UsageError(
+                "--workload dialogues does not support --write-concern; remove that option"
+            )
         self._options = options
         self._model = model_of(options.server)
         self._drawers: Mapping[str, Drawers] = {}
@@ -190,7 +192,9 @@ class Dialogues:
                 else:
                     reply = [self._model.reply_of(*both) for both in zip(inner, reply, strict=True)]
             except (ValueError, TypeError, LookupError) as e:
-                raise WrongReply(step.name, its.reply, "another shape of reply") from e
+                raise WrongReply(
+                    step.name, its.reply, "a reply of the type that this command returns"
+                ) from e
             # In an array of its own, as the reply of one command may look like an error.
             wrapped = {"of": reply} if inner is not None and isinstance(its.reply, list) else reply
             yield replace(its, reply=None if step.name == "ROLE" else wrapped)
@@ -208,7 +212,9 @@ def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
     for step, reply in answered:
         crosses = not step.script and ELSEWHERE in step.commands[0] and KEYS[0] in step.commands[0]
         if crosses and not isinstance(reply, dict):
-            raise WrongReply(step.name, reply, "CROSSSLOT: its keys are of two slots")
+            raise WrongReply(
+                step.name, reply, "a CROSSSLOT error, because the keys are in different slots"
+            )
 
 
 def _is_data(step: Step, reply: Any) -> bool:

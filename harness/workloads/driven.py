@@ -97,7 +97,9 @@ class Driven(Application):
         super().__init__(options)
         if name not in COMMANDS:
             known = ", ".join(COMMANDS)
-            raise UsageError(f"--workload {name}: a driver can play {known}")
+            raise UsageError(
+                f"--workload {name} cannot be used with --driver; choose from: {known}"
+            )
         self.name = name
         self._prefix = options.prefix
 

@@ -84,7 +84,7 @@ class Keyspace:
         others = replies.integer("DBSIZE", await connection.call("DBSIZE"), least=0)
         if others:
             raise UsageError(
-                f"--workload keyspace: the server has {others} keys already: give one without any"
+                f"--workload keyspace requires an empty database, but the server has {others} keys"
             )
 
     def final(self) -> Generator | None:
@@ -162,7 +162,7 @@ class Keyspace:
         reply, role = await self._of_all(connection, "SCAN", 0, "MATCH", pattern, "COUNT", COUNT)
         cursor, names = replies.array("SCAN", reply, length=2)
         if cursor != "0":
-            raise WrongReply("SCAN", cursor, "cursor 0: it was asked for more keys than there are")
+            raise WrongReply("SCAN", cursor, "cursor 0, because COUNT exceeded the number of keys")
         return self._elements("SCAN", names), role
 
     async def _of_all(self, connection: RedisConnection, *command: Any) -> tuple[Any, str | None]:

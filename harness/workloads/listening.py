@@ -128,14 +128,16 @@ class Listener:
         if isinstance(reply, rx.ResponseError):
             self._refuse(command, name, reply)
         elif command != "PING" or reply != GOODBYE:
-            raise WrongReply(command, reply, "what answers it, when all subscriptions have ended")
+            raise WrongReply(
+                command, reply, "the reply to that command, because all subscriptions had ended"
+            )
         return command == "PING"
 
     def _hear(self, command: str, reply: Sequence[Any]) -> None:
         *names, text = reply[1:]
         number = self._number(command, text)
         if number is None or names[-1] != f"{self._name}{channel_of(number)}":
-            raise WrongReply(command, reply, "a message of the channel that it was published to")
+            raise WrongReply(command, reply, "a message on the channel that it was published to")
         name = f"{command} {names[0].removeprefix(self._name)}"
         if name in self._anew:
             return
@@ -159,7 +161,7 @@ class Listener:
         elif command == "SUNSUBSCRIBE" and name in self._found:
             self._told.add(name)
         else:
-            raise WrongReply(command, reply, "an answer to what the client had sent")
+            raise WrongReply(command, reply, "a reply to a command that the client had sent")
         if "UNSUB" in command:
             self._over.add(name)
             self._anew.discard(name)

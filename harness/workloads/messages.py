@@ -237,4 +237,4 @@ class MessagesOfChannels:
 
 
 def _executed(reply: Any) -> WrongReply:
-    return WrongReply("EXEC", reply, "an error, or nil: the transaction was to be aborted")
+    return WrongReply("EXEC", reply, "an error or nil, because the transaction had to abort")

@@ -115,5 +115,5 @@ class OldKeys:
             raise reply
         number = self._values.number("GET", reply)
         if number not in (None, written):
-            raise WrongReply("GET", reply, f"{written}, as nothing else is written to this key")
+            raise WrongReply("GET", reply, f"{written}, the only value ever written to this key")
         return number is not None

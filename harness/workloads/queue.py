@@ -245,7 +245,7 @@ class Queue:
                 raise reply
         if op.how == "LMOVE":
             if self._values.number("LMOVE", found[1]) != value:
-                raise WrongReply("LMOVE", found[1], f"{value}, which was in that list alone")
+                raise WrongReply("LMOVE", found[1], f"{value}, the only element of the source list")
             return op.completed("ok", value=[key, value])
         if not replies.integer(FIRST, found[1], least=0, most=1):
             return op.completed("fail", error="another element was there first")
@@ -275,7 +275,7 @@ class Queue:
         to wait."""
         reply = await connection.call("CLIENT", "LIST")
         if not isinstance(reply, str):
-            raise WrongReply("CLIENT LIST", reply, "a text")
+            raise WrongReply("CLIENT LIST", reply, "a string")
         return sorted(map(int, self._waiting.findall(reply)))
 
     async def _pop(self, connection: RedisConnection, op: Op, name: str, taken: str) -> int | None:

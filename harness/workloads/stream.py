@@ -288,7 +288,7 @@ class Stream(Queue):
         last = "0-0"
         for group in groups:
             if "last-delivered-id" not in group[:-1]:
-                raise WrongReply("XINFO", groups, "groups with the last id of each")
+                raise WrongReply("XINFO", groups, "a last-delivered-id for every group")
             last = group[group.index("last-delivered-id") + 1]
         reply, role = await with_role(connection, "XREAD", "STREAMS", name, last)
         return [element for _, element in self._entries("XREAD", reply)], role

@@ -87,4 +87,4 @@ async def give_up(connection: RedisConnection, write: Sequence[Any], how: str) -
         return
     *_, reply = await connection.calls(*begin, ("HSET", write[1]), ("EXEC",))
     if not isinstance(reply, Exception):
-        raise WrongReply("EXEC", reply, "EXECABORT, as a command was refused")
+        raise WrongReply("EXEC", reply, "EXECABORT, because a queued command was rejected")

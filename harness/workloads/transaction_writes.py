@@ -49,7 +49,7 @@ class Writes:
         elif command != "LMOVE":
             replies.ok(command, reply)
         elif self._values.number(command, reply) != number:
-            raise WrongReply(command, reply, f"{number}, which the list had")
+            raise WrongReply(command, reply, f"{number}, the element of the source list")
 
     def logged(self, name: str, number: int) -> tuple[str, ...]:
         """Return what the log has of a number that was written."""

@@ -209,7 +209,9 @@ class OnGroups:
         result, role = await whole_transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
         self._executed.update(["MULTI"], (command[0] for command in commands))
         if slow and role == "replica" and await _is_read_only(connection):
-            raise replies.WrongReply("EXEC", result, "an error, as a replica executed a write")
+            raise replies.WrongReply(
+                "EXEC", result, "an error, because a read-only replica must not execute writes"
+            )
         return result, role
 
     def _has(self, commands: Iterable[str]) -> bool:

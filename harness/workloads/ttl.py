@@ -132,7 +132,9 @@ class Ttl:
             reply, role = await with_role(connection, "PTTL", name)
             left = replies.integer("PTTL", reply, least=-2)
             if left == -1:
-                raise WrongReply("PTTL", left, "a time: every key was set with one")
+                raise WrongReply(
+                    "PTTL", left, "a remaining TTL, because every key was written with a TTL"
+                )
             return op.completed("ok", value=[key, None if left == -2 else left], role=role)
         reply, role = await with_role(connection, "GET", name)
         return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)

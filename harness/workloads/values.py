@@ -211,6 +211,9 @@ def _difference(reply: str, wanted: str, number: int) -> str:
         (i for i, (a, b) in enumerate(zip(reply, wanted, strict=False)) if a != b),
         min(len(reply), len(wanted)),
     )
-    how = "cut" if same == len(reply) else f"other from byte {same} on"
+    how = "truncated" if same == len(reply) else f"different from byte {same} on"
     sizes = f"{len(reply)} of {len(wanted)} bytes"
-    return f"{number} as it was written: it is {how}, {sizes}, sha256 {_digest(reply)}"
+    return (
+        f"value {number} as it was written, but the reply is {how} ({sizes}, sha256 "
+        f"{_digest(reply)})"
+    )

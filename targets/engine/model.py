@@ -69,8 +69,8 @@ STEPS_KEPT: Final = 100_000
 TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
 WATCH: Final = "WATCH"
 SAME_ENGINE: Final = (
-    "the server executes commands with the engine that is also the model: what they share is not "
-    "tested here, but by comparing the engine with Redis and Valkey"
+    "the server and the checker's model share one command engine, so this run cannot detect bugs "
+    "in that engine; separate tests compare the engine with Redis and Valkey"
 )
 NEVER_MS: Final = 1 << 50  # after any time of a run
 # Commands that set a deadline, with the index of the time to live and its unit in milliseconds, and

@@ -47,11 +47,12 @@ def unjudged(version: Version) -> list[str]:
     if version.number > newest:
         number, known = (".".join(map(str, each)) for each in (version.number, newest))
         found.append(
-            f"{name} {number} is newer than the model, which judges it as {name} {known}: what it "
-            "answers otherwise on purpose looks like a violation, and its new commands are not sent"
+            f"{name} {number} is newer than the harness's command model, so it is checked as "
+            f"{name} {known}: intended changes in its replies are reported as violations, and its "
+            "new commands are not tested"
         )
     if version.since((8, 0)):
-        found.append("commands of JSON and of vector sets are not sent, so nothing is said of them")
+        found.append("JSON and vector set commands are not tested")
     return found
 
 

@@ -75,7 +75,7 @@ def use(option: str, folder: Path, *, writes: bool) -> None:
         else:
             os.listdir(folder)
     except FileExistsError as e:
-        raise SystemExit(f"{option} {folder}: it is no folder") from e
+        raise SystemExit(f"{option} {folder}: not a directory") from e
     except OSError as e:
         raise SystemExit(f"{option} {folder}: {e.strerror}") from e
 

@@ -19,14 +19,18 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import PASSWORD, SECRET
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text, to_text
 
-ABOUT = "A node, an AZ of the log, a snapshotter, or an object store of the reference."
+ABOUT = (
+    "Run one process of the MemoryDB reference implementation: a database node (node), a replica "
+    "of the transaction log in one availability zone (az), a snapshotter (snapshotter), or an "
+    "object store for snapshots (objects)."
+)
 
 
 def address(text: str) -> Address:
     host, _, port = text.rpartition(":")
     if not host or not port.isdecimal():
         raise argparse.ArgumentTypeError(
-            f"{text}: give HOST:PORT; the host 0.0.0.0 serves on every interface"
+            f"{text}: expected HOST:PORT; use the host 0.0.0.0 to listen on all interfaces"
         )
     return host, int(port)
 
@@ -34,7 +38,9 @@ def address(text: str) -> Address:
 def ports(text: str) -> tuple[int, int]:
     low, _, high = text.partition("-")
     if not low.isdecimal() or not high.isdecimal() or int(low) > int(high):
-        raise argparse.ArgumentTypeError(f"{text}: give LOW-HIGH, as in 17001-17099")
+        raise argparse.ArgumentTypeError(
+            f"{text}: expected a port range LOW-HIGH, such as 17001-17099"
+        )
     return int(low), int(high)
 
 
@@ -62,45 +68,48 @@ def named(texts: list[str]) -> dict[str, Address]:
 def parsed(argv: Sequence[str] | None = None) -> argparse.Namespace:
     """Return the arguments, with what `check` adds."""
     parser = argparse.ArgumentParser(prog="python -m targets.memorydb_py", description=ABOUT)
-    parser.add_argument("role", choices=["node", "az", "snapshotter", "objects"])
-    parser.add_argument("--name", required=True)
-    parser.add_argument("--listen", type=address, required=True, metavar="HOST:PORT")
-    parser.add_argument("--az", action="append", default=[], metavar="NAME=HOST:PORT",
-                        help="an AZ; give all three, nearest first")  # fmt: skip
-    parser.add_argument("--node", action="append", default=[], metavar="NAME=HOST:PORT",
-                        help="a node's address for clients; give all of the shard")  # fmt: skip
-    parser.add_argument("--shard", action="append", default=[], metavar="NAME",
-                        help="the shard of a node; give an AZ and a snapshotter all of them "
-                        f"[{FIRST}]")  # fmt: skip
-    parser.add_argument("--slots", default=to_text(EVERY_SLOT), metavar="FIRST-LAST ...",
-                        help="the shard's slots when its log begins [%(default)s]")  # fmt: skip
-    parser.add_argument("--option", action="append", default=[], metavar="NAME=VALUE")
-    parser.add_argument("--dir", type=Path, default=Path())
-    parser.add_argument("--snapshots", type=Path, metavar="FOLDER",
-                        help="the object store: a folder from which nodes recover")  # fmt: skip
-    parser.add_argument("--objects", type=address, metavar="HOST:PORT",
-                        help="the process with the object store, instead of a folder")  # fmt: skip
-    parser.add_argument("--every", type=int, default=100_000, metavar="ENTRIES",
-                        help="how far the newest snapshot may be behind the log")  # fmt: skip
-    parser.add_argument("--secret-file", type=Path, metavar="FILE",
-                        help="the secret that all processes of the log share "
-                        f"[the environment variable {SECRET}]")  # fmt: skip
-    parser.add_argument("--password-file", type=Path, metavar="FILE",
-                        help="the password of clients "
-                        f"[the environment variable {PASSWORD}]")  # fmt: skip
-    parser.add_argument("--acl-file", type=Path, metavar="FILE",
-                        help="the users of a node, a line each, as ACL LIST has them")  # fmt: skip
-    parser.add_argument("--tls-cert", type=Path, metavar="FILE",
-                        help="the certificate of a node: its clients must use TLS")  # fmt: skip
-    parser.add_argument("--tls-key", type=Path, metavar="FILE",
-                        help="its private key, without a passphrase [in --tls-cert]")  # fmt: skip
-    parser.add_argument("--tls-ca", type=Path, metavar="FILE",
-                        help="clients must have a certificate of this authority")  # fmt: skip
-    parser.add_argument("--create", action="store_true", help="create a new, empty log")
-    parser.add_argument("--bug", choices=sorted(BUGS), metavar="NAME",
-                        help="a deliberate bug, see `harness list`")  # fmt: skip
-    parser.add_argument("--dial-from", type=ports, metavar="LOW-HIGH",
-                        help="open connections from these ports")  # fmt: skip
+    add = parser.add_argument
+    # fmt: off
+    add("role", choices=["node", "az", "snapshotter", "objects"], help="the kind of process to run")
+    add("--name", required=True, help="name of this process, as used in --az and --node")
+    add("--listen", type=address, required=True, metavar="HOST:PORT", help="address to listen on")
+    add("--az", action="append", default=[], metavar="NAME=HOST:PORT",
+        help="address of a transaction log replica; repeat for all three, nearest first")
+    add("--node", action="append", default=[], metavar="NAME=HOST:PORT",
+        help="address at which clients reach a node; repeat for every node of the shard")
+    add("--shard", action="append", default=[], metavar="NAME",
+        help="shard that this node belongs to; for a log replica or a snapshotter, repeat for "
+        f"every shard [{FIRST}]")
+    add("--slots", default=to_text(EVERY_SLOT), metavar="FIRST-LAST ...",
+        help="hash slots that a new shard initially owns [%(default)s]")
+    add("--option", action="append", default=[], metavar="NAME=VALUE",
+        help="set a node option, such as lease-ms=600; can be repeated")
+    add("--dir", type=Path, default=Path(), help="data directory [the current directory]")
+    add("--snapshots", type=Path, metavar="FOLDER",
+        help="directory that stores the snapshots from which nodes recover")
+    add("--objects", type=address, metavar="HOST:PORT",
+        help="address of the object store process, to use instead of --snapshots")
+    add("--every", type=int, default=100_000, metavar="ENTRIES",
+        help="number of log entries between snapshots [%(default)s]")
+    add("--secret-file", type=Path, metavar="FILE",
+        help="file with the shared secret that authenticates connections to the transaction log "
+        f"and the object store [the environment variable {SECRET}]")
+    add("--password-file", type=Path, metavar="FILE",
+        help=f"file with the password that clients must send [the environment variable {PASSWORD}]")
+    add("--acl-file", type=Path, metavar="FILE",
+        help="file with a node's ACL users, one per line in the format of ACL LIST")
+    add("--tls-cert", type=Path, metavar="FILE",
+        help="a node's TLS certificate; clients must then connect with TLS")
+    add("--tls-key", type=Path, metavar="FILE",
+        help="private key of the TLS certificate, without a passphrase [read from --tls-cert]")
+    add("--tls-ca", type=Path, metavar="FILE",
+        help="require client certificates signed by this certificate authority")
+    add("--create", action="store_true", help="create a new, empty transaction log")
+    add("--bug", choices=sorted(BUGS), metavar="NAME",
+        help="enable a deliberate bug; `harness list` shows the names")
+    add("--dial-from", type=ports, metavar="LOW-HIGH",
+        help="source port range for outgoing connections")
+    # fmt: on
     given = parser.parse_args(argv)
     try:
         check(given)
@@ -116,7 +125,9 @@ def tls_of(given: argparse.Namespace) -> ssl.SSLContext | None:
     if not named:
         return None
     if given.role != "node" or given.tls_cert is None:
-        raise ValueError(f"{named[0]}: only a node takes it, and only with --tls-cert")
+        raise ValueError(
+            f"{named[0]}: TLS options apply only to the node role, and require --tls-cert"
+        )
     for file in filter(None, files.values()):
         file.read_bytes()  # the errors of `ssl` name no file
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -127,8 +138,8 @@ def tls_of(given: argparse.Namespace) -> ssl.SSLContext | None:
             context.verify_mode = ssl.CERT_REQUIRED
     except ssl.SSLError as e:
         raise ValueError(
-            f"{', '.join(named)}: {e.reason or 'not readable'}: give certificates and the key of "
-            "the first one as PEM, without a passphrase"
+            f"{', '.join(named)}: {e.reason or 'not readable'}; expected PEM certificates and the "
+            "private key of the first certificate, without a passphrase"
         ) from e
     return context
 
@@ -137,7 +148,8 @@ def _settings(given: argparse.Namespace) -> Settings:
     options = dict(o.partition("=")[::2] for o in given.option)
     if "requirepass" in options:
         raise ValueError(
-            "--option requirepass: every user of this machine sees arguments: give --password-file"
+            "--option requirepass is not allowed, because other users of this machine can see "
+            "command-line arguments; use --password-file"
         )
     if given.password:
         options["requirepass"] = given.password
@@ -175,7 +187,8 @@ def check(given: argparse.Namespace) -> None:
     option, has = needs.get(given.role, ("", "none needed"))
     if not has and not is_loopback(given.listen[0]):
         raise ValueError(
-            f"--listen {given.listen[0]}: other machines reach this address: give {option} too"
+            f"--listen {given.listen[0]}: other machines can reach this address, so {option} is "
+            "required"
         )
     given.shard = given.shard or [FIRST]
     try:
@@ -183,8 +196,10 @@ def check(given: argparse.Namespace) -> None:
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
     if given.role == "az" and given.name not in given.azs:
-        raise ValueError(f"--az must name {given.name} too")
+        raise ValueError(f"--az must also list this log replica, {given.name}")
     if given.role == "snapshotter" and given.snapshots is None and given.objects is None:
         raise ValueError("a snapshotter requires --snapshots or --objects")
     if given.role == "objects" and given.snapshots is None:
-        raise ValueError("an object store requires --snapshots, its folder")
+        raise ValueError(
+            "an object store requires --snapshots, the directory that stores its snapshots"
+        )

@@ -38,7 +38,10 @@ def configured(options: TargetOptions, *, nodes: int, snapshots: int = SNAPSHOTS
     `UsageError`."""
     given = dict(options.options)
     if "requirepass" in given:
-        raise UsageError("--option requirepass: give the password by HARNESS_PASSWORD")
+        raise UsageError(
+            "--option requirepass is not allowed; set the password in the HARNESS_PASSWORD "
+            "environment variable"
+        )
     every = _number("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
     shards = _number("shards", given.pop("shards", "1"), 1, nodes)
     if options.credentials.password:
@@ -54,13 +57,14 @@ def sooner(settings: Settings) -> str:
     if settings.lease_ms < SHORT_LEASE_MS:
         return ""
     return Suggestion(
-        f"Another node takes over only {settings.backoff_ms} ms after the last renewal of the "
-        "lease. Try half of that, though a slow log then ends a lease sooner: {options}",
+        f"A failover starts only {settings.backoff_ms} ms after the primary last renewed its "
+        "lease. For faster failovers, halve this timeout, at the risk of losing the lease when "
+        f"the transaction log is slow: {{options}}",
         {"lease-ms": settings.lease_ms // 2, "backoff-ms": settings.backoff_ms // 2 + MARGIN_MS},
     )
 
 
 def _number(name: str, text: str, least: int, most: int) -> int:
     if not text.isdecimal() or not least <= int(text) <= most:
-        raise UsageError(f"--option {name}={text}: give a whole number from {least} to {most}")
+        raise UsageError(f"--option {name}={text}: expected a whole number from {least} to {most}")
     return int(text)

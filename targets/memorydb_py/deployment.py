@@ -124,7 +124,10 @@ class Attachment:
 
     async def begin(self) -> None:
         if not self._secret:
-            raise UsageError(f"set the variable {SECRET} to the secret of the log that runs there")
+            raise UsageError(
+                f"set the {SECRET} environment variable to the shared secret of the running "
+                "transaction log"
+            )
 
     async def start(self, process: str) -> None:
         await self._env.revive(process)
@@ -139,10 +142,10 @@ class Attachment:
             if name == own:
                 host, _, port = at.partition("@")[0].rpartition(":")
                 return host, int(port)
-        raise EnvironmentFailed(f"{other} does not know {node}")
+        raise EnvironmentFailed(f"{other} does not list {node} in CLUSTER NODES")
 
     async def entries(self, node: str) -> int | None:
         return await entries_of(self._control, node)
 
     def upgrade(self) -> str:
-        raise EnvironmentFailed("processes that run already are not upgraded")
+        raise EnvironmentFailed("the harness can upgrade only processes that it has started")

@@ -167,14 +167,14 @@ def decode(payload: bytes) -> list[Entry]:
         found: list[Any] = _decoder.decode(payload)
         return [_entry(each) for each in found]
     except (msgspec.MsgspecError, ValueError, TypeError, IndexError) as e:
-        raise Undecodable(f"an entry can't be decoded: {e}") from e
+        raise Undecodable(f"cannot decode a log entry: {e}") from e
 
 
 def _entry(fields: list[Any]) -> Entry:
     if not fields or type(fields[0]) is list:
         for command in fields:
             if type(command) is not list or not command:
-                raise ValueError(f"an effect is {command!r}")
+                raise ValueError(f"invalid command {command!r}")
         return fields
     return _control(fields)
 
@@ -182,6 +182,6 @@ def _entry(fields: list[Any]) -> Entry:
 def _control(fields: list[Any]) -> Control:
     kind, *values = fields
     if not isinstance(kind, int) or not 0 <= kind < len(_TYPES):
-        raise ValueError(f"its kind is {kind!r}")
+        raise ValueError(f"unknown entry type {kind!r}")
     known = _TYPES[kind]
     return msgspec.convert(values[: len(known._fields)], known)  # later versions may add fields

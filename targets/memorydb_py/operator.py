@@ -43,7 +43,7 @@ class OperatorCommands:
     async def restart(self, process: str) -> None:
         await self.deployment.start(process)
         if process in self.env.nodes:
-            await self.control.wait(process, self.control.answers, "does not answer", 10.0)
+            await self.control.wait(process, self.control.answers, "is not ready", 10.0)
 
     @property
     def upgradable(self) -> Sequence[str]:

@@ -84,7 +84,7 @@ class MemoryDB(OperatorCommands):
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         if options.binary:
             raise UsageError(
-                "--binary: the reference is part of the harness and runs no other binary"
+                "--binary cannot be used with target memorydb, which is built into the harness"
             )
         self.env = env
         self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
@@ -177,16 +177,21 @@ class MemoryDB(OperatorCommands):
         for process in self.env.processes:
             while await self.env.state(process) != "running":
                 if self.env.now() > deadline:
-                    raise EnvironmentFailed(f"{process}: {await self.env.log_tail(process)}")
+                    raise EnvironmentFailed(
+                        f"{process} is not running: {await self.env.log_tail(process)}"
+                    )
                 await asyncio.sleep(0.02)
         for node in self.env.nodes:
-            await self.control.wait(node, self.control.answers, "does not answer", timeout_s)
+            await self.control.wait(node, self.control.answers, "is not ready", timeout_s)
         while not await self._settled():
             for process in self.env.processes:
                 if await self.env.state(process) == "dead":
-                    raise EnvironmentFailed(f"{process} ended: {await self.env.log_tail(process)}")
+                    raise EnvironmentFailed(f"{process} exited: {await self.env.log_tail(process)}")
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"the shard has not settled after {timeout_s:.0f} s")
+                raise EnvironmentFailed(
+                    f"the database is not healthy after {timeout_s:.0f} s: each shard needs one "
+                    "primary, with all replicas and log replicas in sync"
+                )
             await asyncio.sleep(0.05)
 
     async def _settled(self) -> bool:
@@ -270,9 +275,11 @@ def _with_password(options: TargetOptions, env: Environment) -> TargetOptions:
 def _of_running(options: TargetOptions, env: Environment) -> Configuration:
     """Return the configuration of processes that run already. Raises `UsageError`."""
     if not isinstance(env, CanAdopt):
-        raise UsageError("--target memorydb starts its own nodes, or attaches to containers: "
-                         "give --env docker, or --target redis")  # fmt: skip
+        raise UsageError(
+            "target memorydb can attach to running nodes only in containers; use --env docker, "
+            "or --target redis"
+        )
     for given, option in ((options.options, "--option"), (options.bug, "--bug")):
         if given:
-            raise UsageError(f"{option} is for nodes that the harness starts")
+            raise UsageError(f"{option} applies only to nodes that the harness starts")
     return configured(options, nodes=len(env.nodes), snapshots=0)

@@ -31,12 +31,15 @@ class Balancer:
 
     def __init__(self, env: CanStart, kind: str) -> None:
         if kind not in KINDS:
-            raise UsageError(f"--option balancer={kind}: give {' or '.join(KINDS)}")
+            raise UsageError(f"--option balancer={kind}: expected {' or '.join(KINDS)}")
         if isinstance(env, Remote) and env.name != "netns":
-            raise UsageError("--option balancer runs HAProxy of this machine: give --env local")
+            raise UsageError(
+                "--option balancer runs HAProxy on this machine, so it requires --env local or "
+                "--env netns"
+            )
         program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
         if program is None:
-            raise UsageError("--option balancer: haproxy is not on PATH: install the package")
+            raise UsageError("--option balancer: haproxy was not found on PATH; install HAProxy")
         self._env, self._kind, self._program = env, kind, program
         env.declare(PROCESS, PROCESS)
 
@@ -111,13 +114,15 @@ class BalancedGuide:
                 async with asyncio.timeout(ASK_S):
                     _, folder = await self._opened.call("CONFIG", "GET", "dir")
             except (rx.RedisError, OSError, TimeoutError) as e:
-                raise ConnectFailed(f"the balancer leads to no node: {e}"[:160]) from e
+                raise ConnectFailed(
+                    f"the load balancer did not connect to any node: {e}"[:160]
+                ) from e
             self._node = PurePosixPath(str(folder)).name
         return self._node
 
     def connection_to(self, node: str) -> RedisConnection:
         if node != self._node or self._opened is None:
-            raise ConnectFailed(f"the balancer does not lead to {node}")
+            raise ConnectFailed(f"the load balancer does not route to {node}")
         opened, self._opened = self._opened, None
         return opened
 

@@ -68,6 +68,8 @@ def _by_node(given: str, nodes: Sequence[str]) -> dict[str, str]:
     for part in given.split(","):
         node, equals, path = part.strip().partition("=")
         if not equals or not path or node not in nodes:
-            raise UsageError(f"--binary {part}: give a path, or n1=PATH,n2=PATH")
+            raise UsageError(
+                f"--binary {part}: expected a path, or one path per node as in n1=PATH,n2=PATH"
+            )
         found[node] = path
     return found

@@ -73,11 +73,16 @@ class Cluster(Vanilla):
         shards, kind = given.pop("shards", "3"), given.pop("moves", "classic")
         starts = isinstance(env, CanStart)
         if starts and (not shards.isdecimal() or not 1 <= int(shards) <= len(env.nodes)):
-            raise UsageError(f"--option shards={shards}: give 1 to {len(env.nodes)}, as many nodes")
+            raise UsageError(
+                f"--option shards={shards}: expected a number from 1 to {len(env.nodes)} (the "
+                "number of nodes)"
+            )
         if kind not in KINDS:
-            raise UsageError(f"--option moves={kind}: give {', '.join(KINDS)}")
+            raise UsageError(f"--option moves={kind}: choose from: {', '.join(KINDS)}")
         if not given.get(TIMEOUT, "1").isdecimal():
-            raise UsageError(f"--option {TIMEOUT}={given[TIMEOUT]}: give milliseconds")
+            raise UsageError(
+                f"--option {TIMEOUT}={given[TIMEOUT]}: expected a whole number of milliseconds"
+            )
         self._count = int(shards) if starts else 1
         super().__init__(env, replace(options, options=given))
         self._ids: dict[str, str] = {}  # nodes by their ids in the cluster
@@ -98,11 +103,13 @@ class Cluster(Vanilla):
         if not starts:
             return
         if not isinstance(env, CanAnnounce):
-            raise UsageError(f"target {self.name}: --env {env.name} can't start a cluster")
+            raise UsageError(f"target {self.name}: --env {env.name} cannot start a cluster")
         env.announce(bus=True)
         self._announcing = env
         if self.version.startswith(("Redis 5", "Redis 6")):
-            raise UsageError(f"target {self.name} needs Redis 7.0 or later, not {self.version}")
+            raise UsageError(
+                f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
+            )
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
@@ -132,8 +139,9 @@ class Cluster(Vanilla):
         if self.starter is None:
             return ""
         return Suggestion(
-            f"A replica takes over only after {self._timeout_ms} ms without an answer. Try half of "
-            "that, though a slow primary is then replaced, too: {options}",
+            "A failover starts only after the primary has been unresponsive for "
+            f"{self._timeout_ms} ms. For faster failovers, halve this timeout, at the risk of "
+            f"replacing a primary that is only slow: {{options}}",
             {TIMEOUT: self._timeout_ms // 2},
         )
 
@@ -168,7 +176,7 @@ class Cluster(Vanilla):
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
             for node in self.env.nodes:
-                await self.control.wait(node, self.control.answers, "does not answer", READY_S)
+                await self.control.wait(node, self.control.answers, "is not ready", READY_S)
             await self._make()
         await self.settle(READY_S)
         if self.starter is not None:
@@ -206,7 +214,9 @@ class Cluster(Vanilla):
         for shard in self._now.shards:
             slots = [slot for low, high in shard.slots for slot in range(low, high + 1)]
             await ask(shard.nodes[0], "CLUSTER", "ADDSLOTS", *slots)
-        await self.control.wait(first, self._has_met_all, "does not meet all others", READY_S)
+        await self.control.wait(
+            first, self._has_met_all, "has not discovered all other cluster nodes", READY_S
+        )
         ids = {node: id for id, node in self._ids.items()}
         for shard in self._now.shards:
             for node in shard.nodes[1:]:
@@ -227,7 +237,7 @@ class Cluster(Vanilla):
     async def _replicate(self, node: str, primary_id: str) -> None:
         """Make a node a replica, as soon as it has heard of its primary."""
         follows = partial(self._follows, primary_id)
-        await self.control.wait(node, follows, "does not know its primary", READY_S)
+        await self.control.wait(node, follows, "has not discovered its primary", READY_S)
 
     async def _follows(self, primary_id: str, node: str) -> bool:
         try:
@@ -239,7 +249,7 @@ class Cluster(Vanilla):
     async def restart(self, node: str) -> None:
         assert self.starter is not None
         await self.starter.start(self.spec(node))
-        await self.control.wait(node, self.control.answers, "does not answer", 10.0)
+        await self.control.wait(node, self.control.answers, "is not ready", 10.0)
 
     async def leave(self, node: str) -> None:
         """Raises `EnvironmentFailed` if the node has become a primary meanwhile: its slots would
@@ -249,7 +259,10 @@ class Cluster(Vanilla):
             if other != node and await self.control.answers(other):
                 said = str(await self.control.ask(other, "CLUSTER", "NODES"))
                 if any(m.slots and self._ids.get(m.id) == node for m in members(said)):
-                    raise EnvironmentFailed(f"{node} owns slots: it is a primary now")
+                    raise EnvironmentFailed(
+                        f"cannot remove {node} from the cluster: it has become a primary and owns "
+                        "slots"
+                    )
         if shard is not None:
             self._homes.setdefault(node, shard.name)
             left = (replace(s, nodes=[n for n in s.nodes if n != node]) for s in self._now.shards)
@@ -293,7 +306,7 @@ class Cluster(Vanilla):
             await self._introduce(node)
             return False
 
-        await self.control.wait(node, has_joined, "does not get to know the others", JOIN_S)
+        await self.control.wait(node, has_joined, "has not joined the cluster", JOIN_S)
         self._ids[str(await self.control.ask(node, "CLUSTER", "MYID"))] = node
         shards = list(self._now.shards)
         if shard is None:
@@ -325,7 +338,12 @@ class Cluster(Vanilla):
             if self._now.of_node(node) is None:  # it could not come back while there were faults
                 await self.join(node, home)
         for node in self.env.nodes:
-            await self.control.wait(node, self._finds_it_whole, "finds it incomplete", timeout_s)
+            await self.control.wait(
+                node,
+                self._finds_it_whole,
+                "still reports that the cluster is down or incomplete",
+                timeout_s,
+            )
         if self.starter is not None:
             await self._attach_the_empty()
             await super().settle(timeout_s)
@@ -333,7 +351,9 @@ class Cluster(Vanilla):
         await self._asked.now()
         for shard in self._now.shards:
             for node in shard.replicas:
-                await self.control.wait(node, self._in_step, "does not follow", timeout_s)
+                await self.control.wait(
+                    node, self._in_step, "has not caught up with its primary", timeout_s
+                )
 
     async def _attach_the_empty(self) -> None:
         """Make the replicas of their shards of nodes that came back as primaries without slots: the
@@ -377,7 +397,8 @@ class Cluster(Vanilla):
             for member in await self._view(node):
                 if member.id not in self._ids and not AWAY & set(member.flags):
                     found.setdefault(
-                        f"nobody looked at {shown(member.address)}, which joined later"
+                        f"node {shown(member.address)} joined the cluster after the run started, "
+                        "and was not checked"
                     )
         return list(found)
 
@@ -470,7 +491,9 @@ class Cluster(Vanilla):
         deadline = self.env.now() + int(FAILOVER_S * 1e9)
         while self.primary_of(node) != node:
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"{node} is no primary after {FAILOVER_S:.0f} s")
+                raise EnvironmentFailed(
+                    f"{node} did not become the primary within {FAILOVER_S:.0f} s"
+                )
             await asyncio.sleep(POLL_S)
             await self._asked.now()
         return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *how))}
@@ -491,17 +514,19 @@ class Cluster(Vanilla):
 
     async def move_slots(self, first: int, last: int, shard: str) -> None:
         if self.starter is None:
-            raise EnvironmentFailed("slots of a cluster that runs already stay where they are")
+            raise EnvironmentFailed(
+                "the harness migrates slots only in clusters that it has started"
+            )
         owner = next((s.name for s in self._now.shards if s.serves(first)), shard)
         if owner == shard:
-            raise EnvironmentFailed(f"slot {first} belongs to {shard} already")
+            raise EnvironmentFailed(f"slot {first} already belongs to shard {shard}")
         await self._moves.begin(first, last, owner, shard)
 
     def _primary_of(self, shard: str) -> str:
         """Return the primary of a shard now. Raises `EnvironmentFailed` if it is not known."""
         found = self.topology().shard_named(shard)
         if found is None or found.primary is None:
-            raise EnvironmentFailed(f"no primary of {shard} is known")
+            raise EnvironmentFailed(f"the primary of shard {shard} is unknown")
         return found.primary
 
     async def moves_under_way(self) -> list[str]:

@@ -41,20 +41,25 @@ class Template:
         self._replica = _words(_FOR_REPLICAS.sub(r"\1", text))
         if not self._primary:
             raise UsageError(
-                "--command: give the program first, as in 'mydb --listen {host}:{port}'"
+                "--command must start with a program, as in 'mydb --listen {host}:{port}'"
             )
         for name in _NAME.findall(text):
             if name not in (*OF_ALL, *OF_REPLICAS):
                 known = " ".join(f"{{{each}}}" for each in (*OF_ALL, *OF_REPLICAS))
-                raise UsageError(f"--command: {{{name}}} is unknown: there are {known}")
+                raise UsageError(
+                    f"--command: unknown placeholder {{{name}}}; available placeholders: {known}"
+                )
         for name in _NAME.findall(" ".join(self._primary)):
             if name in OF_REPLICAS:
                 raise UsageError(
-                    f"--command: only replicas have {{{name}}}: put it into brackets, as in "
-                    "[--follow {primary}]"
+                    f"--command: {{{name}}} applies only to replicas; put the argument in square "
+                    f"brackets, as in [--follow {{primary}}]"
                 )
         if "{port}" not in text:
-            raise UsageError("--command: {port} is missing, at which the server is to listen")
+            raise UsageError(
+                "--command must contain {port}, the placeholder for the port that the server "
+                "listens on"
+            )
         program = _program(self._primary[0])
         self._primary[0] = self._replica[0] = program
         self.name = Path(program).name
@@ -78,7 +83,7 @@ def _words(text: str) -> list[str]:
 def _program(word: str) -> str:
     found = shutil.which(word)
     if found is None:
-        raise UsageError(f"--command: {word} is not a program on PATH, nor an executable file")
+        raise UsageError(f"--command: {word!r} is neither a program on PATH nor an executable file")
     return str(Path(found).absolute())
 
 
@@ -91,13 +96,20 @@ class Commanded(OperatorFailover):
         super().__init__(env, options)
         assert options.program is not None
         if self.starter is None or env.simulated:
-            raise UsageError(f"--command starts processes, which --env {env.name} does not")
+            raise UsageError(
+                f"--command cannot be used with --env {env.name}, which does not start real "
+                "server processes"
+            )
         if isinstance(env, Remote) and not env.shared_files:
             raise UsageError(
-                f"--command starts programs of this machine: --env {env.name} has others"
+                "--command starts a program from this machine, which the hosts of --env "
+                f"{env.name} cannot access"
             )
         if options.options or options.binary:
-            raise UsageError("--option and --binary are for other servers: put it into --command")
+            raise UsageError(
+                "--option and --binary cannot be used with --command; put the program and its "
+                "options in --command"
+            )
         self._template = Template(options.program)
         self.name = self.version = self._template.name
         self.found_settings: dict[str, dict[str, str]] = {}
@@ -132,7 +144,7 @@ class Commanded(OperatorFailover):
 
     async def joined(self, nodes: Sequence[str]) -> None:
         for node in nodes:
-            await self.control.wait(node, self.control.answers, "does not answer", START_TIMEOUT_S)
+            await self.control.wait(node, self.control.answers, "is not ready", START_TIMEOUT_S)
             if not self._template.replicates:
                 await self.repoint([node])
 

@@ -72,12 +72,10 @@ def cluster_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
     """Return the addresses of all nodes of a cluster. `given`: some of them. Raises `UsageError` if
     they are none, `Unreachable`."""
     if any(map(is_socket, given)):
-        raise UsageError(
-            "--nodes: the nodes of a cluster call each other by host and port: give those"
-        )
+        raise UsageError("--nodes: cluster nodes must be given as host:port, not as Unix sockets")
     address, _, ask = _answering(given, credentials)
     if "cluster_enabled:1" not in ask("INFO", "cluster"):
-        raise UsageError(f"--nodes: {shown(address)} is no node of a cluster")
+        raise UsageError(f"--nodes: {shown(address)} is not running in cluster mode")
     found = {
         member.id: (member.address[0] or address[0], member.address[1])
         for member in members(ask("CLUSTER", "NODES"), by_name=credentials.tls)
@@ -97,11 +95,13 @@ def _refuse_stranger(
     try:
         id = asker(other, credentials)("CLUSTER", "MYID")
     except Unreachable as e:
-        raise UsageError(f"{e}, and {shown(address)} lists no node there that is up") from e
+        raise UsageError(
+            f"{e}, and {shown(address)} lists no running cluster node at that address"
+        ) from e
     if id not in found:
         raise UsageError(
-            f"--nodes: {shown(other)} is no node of the cluster of {shown(address)}: give the "
-            "nodes of one cluster"
+            f"--nodes: {shown(other)} is not in the same cluster as {shown(address)}; pass nodes "
+            "of a single cluster"
         )
 
 
@@ -109,11 +109,14 @@ def watched(given: Sequence[Address], credentials: Credentials) -> Watched:
     """Return what Sentinels watch. Raises `UsageError` unless it is one primary; `Unreachable`."""
     address, login, ask = _answering(given, credentials)
     if mode_of(fields(ask("INFO", "server"))) != "sentinel":
-        raise UsageError(f"--nodes: {shown(address)} is no Sentinel")
+        raise UsageError(f"--nodes: {shown(address)} is not a Sentinel")
     primaries = [fields_of(each) for each in ask("SENTINEL", "MASTERS")]
     names = [each["name"] for each in primaries]
     if len(names) != 1:
-        raise UsageError(f"--nodes: the Sentinels watch {', '.join(names) or 'nobody'}, not one")
+        raise UsageError(
+            "--nodes: the Sentinels must monitor exactly one primary, but they monitor "
+            f"{', '.join(names) or 'none'}"
+        )
     for other in given:
         if other != address:
             _refuse_another_primary(other, address, primaries[0], login)
@@ -129,7 +132,7 @@ def watched_nodes(given: Sequence[Address], credentials: Credentials) -> list[Ad
     for each in map(fields_of, ask("SENTINEL", "REPLICAS", name)):
         at = each["ip"], int(each["port"])
         if "s_down" in each["flags"].split(","):  # Sentinel forgets none that is gone
-            echo(f"left out: {shown(at)}, a replica that the Sentinels find down", err=True)
+            echo(f"skipping the replica {shown(at)}, which the Sentinels report as down", err=True)
         else:
             others.append(at)
     return [(host, int(port)), *sorted(others)]
@@ -149,8 +152,8 @@ def _refuse_another_primary(
         if each["name"] == its["name"] and any(same):
             return
     raise UsageError(
-        f"--nodes: {shown(other)} does not watch the primary that {shown(address)} watches: give "
-        "the Sentinels of one primary"
+        f"--nodes: the Sentinels {shown(other)} and {shown(address)} do not monitor the same "
+        "primary; pass the Sentinels of a single primary"
     )
 
 
@@ -211,8 +214,8 @@ def asker(address: Address, credentials: Credentials) -> Ask:
         except rx.AuthenticationError as e:
             raise LoginRefused.by(f"--nodes: {shown(address)}", e) from e
         except rx.ResponseError as e:
-            raise UsageError(f"--nodes: {shown(address)} refuses {command[0]}: {e}") from e
+            raise UsageError(f"--nodes: {shown(address)} rejected {command[0]}: {e}") from e
         except (rx.RedisError, OSError) as e:
-            raise Unreachable(f"--nodes: {shown(address)} does not answer: {e}") from e
+            raise Unreachable(f"--nodes: {shown(address)} is unreachable: {e}") from e
 
     return ask

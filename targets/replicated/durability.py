@@ -18,17 +18,14 @@ def weakness(settings: Mapping[str, str]) -> str | None:
     if settings["appendonly"] != "yes":
         if settings["save"]:
             return (
-                "with snapshots alone (appendonly no), so a node that is killed comes back as it "
-                "was some time ago"
+                "with snapshots only (appendonly no), so a killed node loses all writes since "
+                "its last snapshot"
             )
-        return (
-            'without persistence (save "", appendonly no), so a node that is killed comes back '
-            "empty"
-        )
+        return 'without persistence (save "", appendonly no), so a killed node restarts empty'
     if settings["appendfsync"] == "everysec":
         return (
-            "with appendfsync everysec: while its disk is busy it acknowledges writes before it "
-            "writes them, so a node that is killed may lack those of the last 2 s"
+            "with appendfsync everysec, which acknowledges writes before saving them when the "
+            "disk is busy, so a killed node can lose the last 2 s of writes"
         )
     return None
 
@@ -53,5 +50,8 @@ def weakness_of_nodes(found: Mapping[str, Mapping[str, str]]) -> str | None:
     if not weak:
         return None
     why = next(iter(weak.values()))
-    nodes = ", ".join(node for node, its in weak.items() if its == why)
-    return f"{nodes} run {why}: set appendonly yes and appendfsync always to lose none"
+    alike = [node for node, its in weak.items() if its == why]
+    nodes, run = ", ".join(alike), "run" if alike[1:] else "runs"
+    return (
+        f"{nodes} {run} {why}; set appendonly yes and appendfsync always to prevent this data loss"
+    )

@@ -78,7 +78,7 @@ class SentinelGuide:
                 self._sentinels.remove(sentinel)
                 self._sentinels.insert(0, sentinel)  # the one to ask first from now on
                 return node
-        raise ConnectFailed("no Sentinel names a primary")
+        raise ConnectFailed("no Sentinel returned the address of a primary")
 
     async def _ask(self, sentinel: str) -> str | None:
         connection = self._open_to(sentinel)
@@ -121,7 +121,7 @@ class ClusterGuide:
         node = self._owners[slot_of(keys[0])] if self._owners and keys else None
         if node is None:
             self._stale = True
-            raise ConnectFailed("no node names the owner of the slot")
+            raise ConnectFailed("no cluster node returned the owner of the slot")
         return node
 
     def failed(self, node: str) -> None:

@@ -35,7 +35,7 @@ def with_replicas(given: Sequence[Address], credentials: Credentials) -> list[Ad
             same = said.get("master_replid", "") == found[of].get("master_replid")
             if said.get("role") != "slave" or not same or said.get("run_id") in runs:
                 continue  # given by another name, or somebody else's behind the same address
-            echo(f"also tested: {shown(address)}, a replica of {shown(of)}", err=True)
+            echo(f"also testing {shown(address)}, a replica of {shown(of)}", err=True)
             found[address] = said
             runs.add(said.get("run_id", ""))
             queue.append(address)

@@ -81,7 +81,7 @@ class Moves:
             try:
                 found += await self._atomic.under_way(primary)
             except EnvironmentFailed:
-                found.append(f"unknown moves of {primary}, which does not answer")
+                found.append(f"possible migrations on {primary}, which is not responding")
         return found
 
     def unfinished(self) -> list[str]:
@@ -138,7 +138,9 @@ class Moves:
                 m.id: m for m in members(str(await self._control.ask(node, "CLUSTER", "NODES")))
             }
             if other not in known or not known[other].serves:
-                raise EnvironmentFailed(f"{node} does not find the other primary serving")
+                raise EnvironmentFailed(
+                    f"{node} does not see the other primary of the slot migration as available"
+                )
             slots.append(known[id].slots)
         return slots[0]
 

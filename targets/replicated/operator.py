@@ -40,17 +40,18 @@ LOOKS, LOOK_S = 4, 0.5
 PROMOTED_NS = 5 * 10**9  # until a replica says that it is a primary
 
 ASYNCHRONOUS = Suggestion(
-    "Replication is asynchronous: a replica that is promoted lacks what had not reached it. WAIT "
-    "reports how many replicas have a write; what all of them have survives a failover."
+    "Replication is asynchronous, so a promoted replica is missing any writes that had not "
+    "reached it. WAIT reports how many replicas have received a write; a write that all replicas "
+    "have received survives a failover."
 )
 SYNCED = Suggestion(
-    "With {options} a write is on the disk before it is answered. With everysec, which is usual, a "
-    "node that loses power lacks those of the last second or two.",
+    "With {options}, a write is synced to disk before it is acknowledged. With the default, "
+    "everysec, a node that loses power can lose the last one or two seconds of writes.",
     {"appendfsync": "always"},
 )
 BOUNDED = Suggestion(
-    "With {options} a primary that no replica follows refuses writes after min-replicas-max-lag "
-    "seconds (2 in runs of the harness), so that no more than these are lost.",
+    "With {options}, a primary that has lost all its replicas rejects writes after "
+    "min-replicas-max-lag seconds (the harness sets 2), which limits data loss to that period.",
     {"min-replicas-to-write": 1},
 )
 
@@ -144,7 +145,7 @@ class OperatorFailover:
         else:
             assert isinstance(self.env, CanRevive), "what can be killed can be started again"
             await self.env.revive(node)
-        await self.control.wait(node, self.control.answers, "does not answer", 10.0)
+        await self.control.wait(node, self.control.answers, "is not ready", 10.0)
         if self.starter is None:
             await self._demote(node)
         else:
@@ -173,12 +174,14 @@ class OperatorFailover:
             if silent or not self._unheard:
                 raise
             left = ", ".join(self._unheard)
-            raise Unfinished(f"{left} did not answer when told which role to take: {e}") from e
+            raise Unfinished(f"{left} did not reply to a role change command: {e}") from e
 
     async def _settle(self, timeout_s: float) -> None:
         wait = self.control.wait
         for node in self.env.nodes:
-            await wait(node, self._linked, "is not up and linked", timeout_s)
+            await wait(
+                node, self._linked, "is not running in its expected replication role", timeout_s
+            )
         if self.starter is None:
             await self._wait_for_primaries(timeout_s)
         for shard in self._now.shards:
@@ -189,17 +192,26 @@ class OperatorFailover:
                     longest = max(timeout_s, own_s)
                     await self._wait_for_replica(node, longest)
             if shard.primary is not None and len(shard.nodes) > 1:
-                await wait(shard.primary, self._followed, "lacks acknowledgements", timeout_s)
+                await wait(
+                    shard.primary,
+                    self._followed,
+                    "is still waiting for acknowledgements from its replicas",
+                    timeout_s,
+                )
 
     async def _wait_for_replica(self, node: str, timeout_s: float) -> None:
         """Wait until an external replica has what its primary has."""
         try:
-            await self.control.wait(node, self._in_step, "does not follow its primary", timeout_s)
+            await self.control.wait(
+                node, self._in_step, "has not caught up with its primary", timeout_s
+            )
         except EnvironmentFailed as e:
             for claims in await self._claims.now():
                 if len(claims) > 1:
                     both = " and ".join(claim.node for claim in claims)
-                    raise EnvironmentFailed(f"{both} claim to be the primary, and {e}") from e
+                    raise EnvironmentFailed(
+                        f"{both} each claim to be the primary (split brain), and {e}"
+                    ) from e
             raise
 
     async def _wait_for_primaries(self, timeout_s: float) -> None:
@@ -210,7 +222,9 @@ class OperatorFailover:
             if all(shard.primary is not None for shard in self._now.shards):
                 return
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"no node claims to be the primary after {timeout_s:.0f} s")
+                raise EnvironmentFailed(
+                    f"no node reports that it is the primary after {timeout_s:.0f} s"
+                )
             await asyncio.sleep(POLL_S)
 
     async def _in_step(self, node: str) -> bool:
@@ -255,7 +269,7 @@ class OperatorFailover:
                     await self._hand_back()
             except (EnvironmentFailed, TimeoutError) as e:
                 first = ", ".join(self._first.values())
-                echo(f"the role of the primary was not given back to {first}: {e}", err=True)
+                echo(f"could not restore {first} as the primary: {e}", err=True)
         await self._claims.close()
         await self.control.close()
 
@@ -268,7 +282,9 @@ class OperatorFailover:
                 continue
             if await self.control.is_primary(first):
                 raise EnvironmentFailed(f"{first} and {shard.primary} both claim to be the primary")
-            await self.control.wait(first, self._in_step, "does not follow", HAND_BACK_S)
+            await self.control.wait(
+                first, self._in_step, "has not caught up with its primary", HAND_BACK_S
+            )
             await self.promote(first)
             await self.repoint([node for node in shard.nodes if node != first])
 
@@ -296,7 +312,7 @@ class OperatorFailover:
             if cause := await asyncio.to_thread(mismatch, address, given):
                 raise Unreachable(f"--nodes: {cause}")
             raise Unreachable(f"--nodes: {error}")
-        self._doubt(await self._claims.now(), "at the beginning")
+        self._doubt(await self._claims.now(), "at the start of the run")
         self._first = {s.name: s.primary for s in self._now.shards if s.primary is not None}
         if not self._now.primaries:
             asked = await asyncio.gather(*map(self._replication, self.env.nodes))
@@ -305,14 +321,18 @@ class OperatorFailover:
                 for said in asked
                 if "master_host" in said
             )
-            them = f": they follow {', '.join(followed)}: give that, too" if followed else ""
-            raise UsageError(f"--nodes: none of them claims to be a primary{them}")
+            them = (
+                f"; they replicate from {', '.join(followed)}, so add that to --nodes"
+                if followed
+                else ""
+            )
+            raise UsageError(f"--nodes: none of these servers is a primary{them}")
 
     def _refuse_mode(self, node: str, mode: str) -> None:
         """Raise `UsageError` for servers that need another target."""
         if mode in ("cluster", "sentinel"):
-            what = "a node of a cluster" if mode == "cluster" else "a Sentinel"
-            raise UsageError(f"--nodes: {node} is {what}: give --target {mode}")
+            what = "a cluster node" if mode == "cluster" else "a Sentinel"
+            raise UsageError(f"--nodes: {node} is {what}; use --target {mode}")
 
     def _note_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""
@@ -350,10 +370,10 @@ class OperatorFailover:
         primary of one shard, one never answered, or they have replicas at which nobody looked."""
         if self.starter is None:
             await self._doubt_unlooked()
-            self._doubt(await self._claims.now(), "at the end")
+            self._doubt(await self._claims.now(), "at the end of the run")
             for node in self.env.nodes:
                 if node not in self._reached:
-                    self._doubts.setdefault(f"{node} was never reached")
+                    self._doubts.setdefault(f"the harness could never connect to {node}")
         return list(self._doubts)
 
     async def _finish(self, node: str) -> None:
@@ -392,8 +412,8 @@ class OperatorFailover:
             await asyncio.sleep(LOOK_S)
         for address, node in left.items():
             what = (
-                f"nobody looked at {shown(address)}, a replica of {node}: give --nodes an address "
-                "at which it answers here"
+                f"{shown(address)}, a replica of {node}, was not checked; add an address for it "
+                "to --nodes that is reachable from this machine"
             )
             self._doubts.setdefault(what)
 
@@ -454,7 +474,9 @@ class OperatorFailover:
         for of_shard in claims:
             if len(of_shard) > 1:
                 both = " and ".join(claim.node for claim in of_shard)
-                self._doubts.setdefault(f"{both} claim to be the primary {when}, each of them")
+                self._doubts.setdefault(
+                    f"{both} each claimed to be the primary {when} (split brain)"
+                )
 
     async def _claim(self, node: str) -> Claim | None:
         """Return a node's claim to be a primary; None if it does not answer or is a replica."""
@@ -532,7 +554,9 @@ class OperatorFailover:
                 self._unheard.pop(node, None)
                 return int(role[1])
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"{node} did not become a primary: {role}")
+                raise EnvironmentFailed(
+                    f"{node} did not become a primary; its reply to ROLE was {role}"
+                )
             await asyncio.sleep(POLL_S)
 
     def _follow_promoted(self, shard: Shard, node: str) -> None:

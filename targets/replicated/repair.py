@@ -124,7 +124,7 @@ class SlotRepairs:
         `EnvironmentFailed`."""
         owner = next((n for n, its in primaries.items() if slot in _slots([its])), None)
         if owner is None:
-            raise EnvironmentFailed(f"no primary answers that owns slot {slot}")
+            raise EnvironmentFailed(f"no reachable primary owns slot {slot}")
         if owner != node:
             await self._moves.gather(slot, node, (owner, primaries[owner].id))
 

@@ -79,7 +79,7 @@ class Sentinel(Vanilla):
         self._own = {name: _number(name, given.pop(name, _default(name))) for name in OWN}
         how, balancer = given.pop("failover", "forced"), given.pop("balancer", None)
         if how not in ("forced", "coordinated"):
-            raise UsageError(f"--option failover={how}: give forced or coordinated")
+            raise UsageError(f"--option failover={how}: expected forced or coordinated")
         self._how = ["COORDINATED"] if how == "coordinated" else []
         self._balancer: Balancer | None = None
         super().__init__(env, replace(options, options=given))
@@ -94,14 +94,19 @@ class Sentinel(Vanilla):
             self._attach(options)
             return
         if not isinstance(env, CanAnnounce):
-            raise UsageError(f"target {self.name}: --env {env.name} can't start Sentinels")
+            raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
         self.sentinels = [f"sentinel{i + 1}" for i in range(self._own["sentinels"])]
         if self._own["quorum"] > len(self.sentinels):
-            raise UsageError(f"--option quorum: there are {len(self.sentinels)} Sentinels")
+            raise UsageError(
+                f"--option quorum cannot exceed the number of Sentinels ({len(self.sentinels)})"
+            )
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
         if self._how and self.version.startswith(("Redis", "Valkey 7", "Valkey 8")):
-            raise UsageError(f"--option failover=coordinated needs Valkey 9, not {self.version}")
+            raise UsageError(
+                "--option failover=coordinated requires Valkey 9 or later, but found "
+                f"{self.version}"
+            )
         self._balancer = None if balancer is None else Balancer(env, balancer)
         env.announce(bus=False)
 
@@ -112,11 +117,14 @@ class Sentinel(Vanilla):
     def _attach(self, options: TargetOptions) -> None:
         """Take Sentinels that run already for our own."""
         if options.options:
-            raise UsageError("--option is for Sentinels and servers that the harness starts")
+            raise UsageError(
+                "--option applies only to Sentinels and servers that the harness starts"
+            )
         if isinstance(self.env, HasSentinels):
             if not self.env.sentinels:
                 raise UsageError(
-                    f"target {self.name}: no Sentinel runs in these containers: leave out --target"
+                    f"target {self.name}: no Sentinel is running in these containers; remove "
+                    "--target"
                 )
             self.sentinels = list(self.env.sentinels)
             for sentinel in self.sentinels:
@@ -130,7 +138,10 @@ class Sentinel(Vanilla):
                 for sentinel, address in self._running.items():
                     self.env.reach(sentinel, address)
         else:
-            raise UsageError(f"target {self.name} follows Sentinels that run already by --nodes")
+            raise UsageError(
+                f"target {self.name}: to attach to running Sentinels, pass their addresses with "
+                "--nodes"
+            )
         found = watched(given, options.credentials)
         self._name, self._login = found.name, found.login
         self._own["down-after-milliseconds"] = found.down_after_ms
@@ -150,8 +161,9 @@ class Sentinel(Vanilla):
         if self.starter is None or after < 2:
             return ""
         return Suggestion(
-            f"Sentinels begin a failover only after {after} ms without an answer. Try half of "
-            "that, though a slow primary is then replaced, too: {options}",
+            f"Sentinels start a failover only after the primary has been unresponsive for {after} "
+            "ms. For faster failovers, halve this timeout, at the risk of replacing a primary "
+            f"that is only slow: {{options}}",
             {"down-after-milliseconds": after // 2},
         )
 
@@ -212,7 +224,9 @@ class Sentinel(Vanilla):
         await self.settle(READY_S)
         if self._balancer is not None:
             await self.restart(PROCESS)
-            await self.control.wait(PROCESS, self._leads_to_primary, "finds no primary", READY_S)
+            await self.control.wait(
+                PROCESS, self._leads_to_primary, "does not route to a primary", READY_S
+            )
 
     async def restart(self, node: str) -> None:
         if self.starter is not None and node == PROCESS:
@@ -226,11 +240,16 @@ class Sentinel(Vanilla):
         else:
             assert isinstance(self.env, CanRevive), "what can be killed can be started again"
             await self.env.revive(node)
-        await self.control.wait(node, self._watches, "does not watch the primary", 10.0)
+        await self.control.wait(node, self._watches, "is not monitoring the primary", 10.0)
 
     async def settle(self, timeout_s: float) -> None:
         for sentinel in self.sentinels if self._watching else ():
-            await self.control.wait(sentinel, self._is_ready, "lacks others", timeout_s)
+            await self.control.wait(
+                sentinel,
+                self._is_ready,
+                "does not see a healthy primary, all replicas and all other Sentinels",
+                timeout_s,
+            )
         await super().settle(timeout_s)
 
     async def _leads_to_primary(self, balancer: str) -> bool:
@@ -304,7 +323,7 @@ class Sentinel(Vanilla):
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             had_none = isinstance(e, ConnectFailed | rx.ResponseError)
             kind = NotDone if had_none else EnvironmentFailed
-            raise kind(f"{sentinel} did not answer {command[0]}: {e}") from e
+            raise kind(f"{command[0]} failed on {sentinel}: {e}") from e
         finally:
             await connection.close()
 
@@ -380,11 +399,14 @@ class Sentinel(Vanilla):
             except NotDone as e:
                 error = e
         else:
-            raise EnvironmentFailed(f"no Sentinel began a failover: {error}")
+            raise EnvironmentFailed(f"no Sentinel started a failover: {error}")
         deadline = self.env.now() + int(FAILOVER_S * 1e9)
         while self.primary_of(node) == old:
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"{old} is still the primary after {FAILOVER_S:.0f} s")
+                raise EnvironmentFailed(
+                    f"the failover did not finish: {old} is still the primary after "
+                    f"{FAILOVER_S:.0f} s"
+                )
             await asyncio.sleep(0.05)
             await self._asked.now()
         return {"old": old, "new": self.primary_of(node), "new_offset": None, "old_offset": None}
@@ -415,5 +437,5 @@ def _number(name: str, text: str) -> int:
     if name in TIMES and not text.isdecimal():
         text = str(round(seconds(text, f"--option {name}", bare="ms") * 1000))
     if not text.isdecimal() or not 1 <= int(text) <= 600_000:
-        raise UsageError(f"--option {name}={text}: give a whole number from 1 on")
+        raise UsageError(f"--option {name}={text}: expected a whole number from 1 to 600000")
     return int(text)

@@ -103,14 +103,14 @@ class Vanilla(OperatorFailover):
         super().__init__(env, options)
         if env.simulated:
             raise UsageError(
-                f"target {self.name} runs a server's binary, which can't be simulated: "
-                "give --target redis-model, or --env local"
+                f"target {self.name} runs a real server binary, which cannot be simulated; use "
+                "--target redis-model or --env local"
             )
         given = dict(options.options)
         later = given.pop("upgrade-to", "")
         taken = sorted(OURS & set(given))
         if taken:
-            raise UsageError(f"--option {taken[0]}: the harness sets this option itself")
+            raise UsageError(f"--option {taken[0]} cannot be changed, because the harness sets it")
         self._given: dict[str, list[str]] = {}
         for name, value in given.items():
             try:
@@ -121,7 +121,7 @@ class Vanilla(OperatorFailover):
         self._binaries: Binaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (later or "=" in (options.binary or "")):
-                raise UsageError(f"--env {env.name} takes one server binary for all nodes")
+                raise UsageError(f"--env {env.name} requires the same server binary on all nodes")
             program = self.starter.program
             self._binaries = Binaries(
                 options.binary, later, env.nodes, lambda path: PurePath(program(self.kind, path))
@@ -136,7 +136,7 @@ class Vanilla(OperatorFailover):
             )
             self.version = version_of(Path(self._binary(env.nodes[0])))
         elif options.options or options.binary:
-            raise UsageError("--option and --binary are for servers that the harness starts")
+            raise UsageError("--option and --binary apply only to servers that the harness starts")
         else:
             self.clock_error_ms = HOSTS_CLOCK_ERROR_MS
         self._evictions = Evictions(self.control, env.nodes)
@@ -257,9 +257,7 @@ class Vanilla(OperatorFailover):
         why = weakness({"appendfsync": "everysec", **SHORT_RUNS, **given})
         if why is None:
             return None
-        return Suggestion(
-            f"{self.name} runs {why}: give {{options}} to test what it keeps", DURABLE
-        )
+        return Suggestion(f"{self.name} runs {why}; pass {{options}} to test durability", DURABLE)
 
     def describe(self) -> TargetInfo:
         return TargetInfo(
@@ -289,7 +287,7 @@ class Redis(Vanilla):
         given = dict(options.options)
         chained = given.pop("chained", "no")
         if chained not in ("yes", "no"):
-            raise UsageError(f"--option chained={chained}: give yes or no")
+            raise UsageError(f"--option chained={chained}: expected yes or no")
         super().__init__(env, replace(options, options=given))
         self.chained = chained == "yes"
 
@@ -302,7 +300,7 @@ class Redis(Vanilla):
         replica has all that it has."""
         shard = self._now.of_node(node)
         if shard is None or shard.primary in (None, node):
-            raise EnvironmentFailed(f"{node} is no replica of a known primary")
+            raise EnvironmentFailed(f"{node} is not a replica of a known primary")
         old = shard.primary
         assert old is not None
         host, port = self.env.control_address(node)
@@ -316,9 +314,11 @@ class Redis(Vanilla):
             state = (await self._replication(old)).get("master_failover_state")
             if state == "no-failover" and await self.control.is_primary(old):
                 self._unheard.pop(old, None)
-                raise EnvironmentFailed(f"{old} gave up, and remains the primary")
+                raise EnvironmentFailed(
+                    f"{old} aborted the planned failover, and remains the primary"
+                )
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"{old} did not hand over to {node}")
+                raise EnvironmentFailed(f"the planned failover from {old} to {node} timed out")
             await asyncio.sleep(POLL_S)
         self._unheard.pop(old, None)
         self._follow_promoted(shard, node)

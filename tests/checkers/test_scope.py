@@ -256,8 +256,8 @@ def test_what_the_model_does_not_know_of_a_server_is_in_the_verdict(
     given = record(workload="commands")
     given = replace(given, target=replace(given.target, version=version))
     told = " ".join(judge(noted(overlapping([]), Ended()), given).warnings)
-    assert (f"{version.rpartition('.')[0]} is newer than the model" in told) is newer
-    assert ("JSON and of vector sets" in told) is modules
+    assert (f"{version.rpartition('.')[0]} is newer than the harness's" in told) is newer
+    assert ("JSON and vector set commands" in told) is modules
     other = replace(given, spec=record(workload="set").spec)
     assert judge(noted(overlapping([]), Ended()), other).warnings == []
 

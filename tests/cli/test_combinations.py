@@ -166,7 +166,7 @@ def test_run_and_then_check_and_shrink(option: str, system: System, harness: Har
     if EXPECTED["shrink", option] == NOT_SIMULATED:
         code, output = harness("shrink", "results/latest")
         assert code == USAGE
-        assert "only runs of --env simulated can" in output
+        assert "only simulated runs (--env simulated) can" in output
 
 
 def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:

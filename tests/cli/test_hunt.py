@@ -130,7 +130,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     assert run_command(["hunt", *given, "--seed", "1", "--runs", "1", "--at-once", "1"]) == 2
     assert "a process exited unexpectedly in 1 run" in capsys.readouterr().out
     (report,) = folder.glob("results/hunt/*/crashed/*/report.html")
-    assert "n3 ended by itself" in report.read_text()
+    assert "n3 exited unexpectedly" in report.read_text()
 
 
 @pytest.mark.parametrize(

@@ -157,8 +157,7 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
     assert "; pass its CA certificate with --tls-ca" in refused()
     missing = str(tmp_path / "missing.pem")
     assert (
-        refused("--tls-ca", missing, code=254)
-        == f"harness: --tls-ca {missing}: there is no such file\n"
+        refused("--tls-ca", missing, code=254) == f"harness: --tls-ca {missing}: file not found\n"
     )
     with redis.Redis(port=server.port, password=PASSWORD) as client:
         client.config_set("tls-auth-clients", "yes")
@@ -166,7 +165,11 @@ def test_a_certificate_that_one_side_misses_is_asked_for(
             ca = client.config_get("tls-ca-cert-file")["tls-ca-cert-file"]
             assert "requires a client certificate; pass --tls-cert" in refused("--tls-ca", ca)
             said = refused("--tls-ca", ca, "--tls-cert", ca, code=254)
-            assert said == f"harness: --tls-cert {ca}: it needs a certificate and its key\n"
+            assert (
+                said
+                == f"harness: --tls-cert {ca}: the file must contain a PEM certificate and its "
+                "private key\n"
+            )
         finally:
             client.config_set("tls-auth-clients", "no")
 
@@ -191,5 +194,5 @@ def test_servers_that_the_harness_starts_take_any_password(
 def test_nodes_of_a_cluster_are_not_called_by_a_socket() -> None:
     from targets.replicated.cluster import Cluster
 
-    with pytest.raises(UsageError, match="by host and port"):
+    with pytest.raises(UsageError, match="must be given as host:port"):
         Cluster.nodes_behind([("/run/redis.sock", 0)], Credentials())

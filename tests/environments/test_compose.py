@@ -107,7 +107,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     ran = harness(tmp_path, *alone, "--target", "sentinel", prefix=engine.prefix, env=engine.env)
     assert ran.code == 254
     assert "may replace the primary beside the harness" in ran.err
-    assert "no Sentinel runs in these containers" in ran.err
+    assert "no Sentinel is running in these containers" in ran.err
 
 
 @pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])

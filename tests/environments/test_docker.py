@@ -189,7 +189,7 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
         client.containers.get(names[0]).remove(force=True)
     ran = running.result()
     assert ran.code == 2, ran.out + ran.err
-    assert "the log of n1 vanished" in ran.out
+    assert "the log file of n1 was deleted" in ran.out
 
 
 @pytest.mark.soak

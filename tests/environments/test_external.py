@@ -170,12 +170,12 @@ def test_a_command_may_leave_something_running(servers: Servers, tmp_path: Path)
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        (("--fault-command", "x", "begin=a;probe=b"), "heal is missing"),
-        (("--fault-command", "x", "start=a"), "give 'begin=…;heal=…;probe=…'"),
+        (("--fault-command", "x", "begin=a;probe=b"), "missing heal"),
+        (("--fault-command", "x", "start=a"), "expected 'begin=…;heal=…;probe=…'"),
         (("--fault-command", "kill", "begin=a;heal=b;probe=c", "--nemesis", "kill"),
-         "a fault of this name exists"),
-        (("--nemesis", "partition-one"), "can't cut or slow down links between nodes"),
-        (("--nemesis", "pause"), "can't stop processes"),
+         "a fault with this name already exists"),
+        (("--nemesis", "partition-one"), "cannot block or delay traffic between nodes"),
+        (("--nemesis", "pause"), "cannot pause processes"),
         (("--fault-commands", "missing.toml"), "missing.toml"),
     ],
 )  # fmt: skip
@@ -197,7 +197,7 @@ def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
     primary, *replicas = servers.nodes.split(",")
     code, line = refused("--nodes", ",".join(replicas))
     assert code == 254
-    assert f"none of them claims to be a primary: they follow {primary}: give that" in line
+    assert f"none of these servers is a primary; they replicate from {primary}, so add" in line
     servers.clients[0].config_set("requirepass", "word")
     code, line = refused("--nodes", primary)
     assert code == 253

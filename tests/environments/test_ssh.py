@@ -170,7 +170,7 @@ def test_a_server_that_ends_by_itself_is_noticed(ssh: SshHosts, tmp_path: Path) 
         os.kill(int(pid.read_text()), signal.SIGKILL)
     ran = running.result()
     assert ran.code == 2, ran.out + ran.err
-    assert "n2 ended by itself" in ran.out
+    assert "n2 exited unexpectedly" in ran.out
 
 
 @pytest.mark.usefixtures("services")

@@ -108,7 +108,7 @@ def test_a_hunt_whose_scheduler_dies_ends_with_a_word_and_goes_on(
     there.until(lambda: ended(tmp_path), "no run has ended", 120)
     cluster.daemons[0].process.kill()
     assert there.process.wait(60) == 253
-    assert "the scheduler has gone: go on with --resume" in there.said()
+    assert "lost the connection to the Dask scheduler; continue with --resume" in there.said()
     there.stop()
     before = ended(tmp_path)
     assert run_command(["hunt", "--resume", "--runs", "3", "--results", str(tmp_path)]) == 1

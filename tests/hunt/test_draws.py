@@ -143,9 +143,9 @@ def test_what_is_given_stays() -> None:
 
 
 def test_a_target_that_can_not_be_run_is_refused() -> None:
-    with pytest.raises(UsageError, match="can't be simulated"):
+    with pytest.raises(UsageError, match="cannot be simulated"):
         Draws("redis", 0)
-    with pytest.raises(UsageError, match="there is one shard"):
+    with pytest.raises(UsageError, match="needs at least two shards"):
         drawn("memorydb", 1, nemesis="move-slots", options={"shards": "1"})
 
 

@@ -249,7 +249,7 @@ def test_without_a_verdict_nothing_is_proved(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("text", "said"),
-    [(None, "can't read hunt.json"), ("{", "does not describe a hunt"),
+    [(None, "cannot read hunt.json"), ("{", "is not a valid state file"),
      ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness")],
 )  # fmt: skip
 def test_a_folder_that_is_no_hunt_is_refused(tmp_path: Path, text: str | None, said: str) -> None:

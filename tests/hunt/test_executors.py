@@ -60,7 +60,7 @@ def test_each_task_comes_back_with_its_result(two: Workers) -> None:
 def test_a_process_that_dies_takes_only_its_own_call_with_it(two: Workers) -> None:
     sleeping = two.executor.submit(alone, time.sleep, 0.5)
     dying = two.executor.submit(alone, signal.raise_signal, signal.SIGKILL)
-    with pytest.raises(BrokenExecutor, match="its process ended: SIGKILL"):
+    with pytest.raises(BrokenExecutor, match="process exited unexpectedly: SIGKILL"):
         dying.result()
     assert sleeping.result() is None
     assert two.executor.submit(alone, int, "7").result() == 7
@@ -112,9 +112,9 @@ def is_zombie(process: int) -> bool:
 @pytest.mark.parametrize(
     ("address", "said"),
     [
-        ("", "give its address"),
-        ("localhost", "give its address"),
-        ("tcp://a:1", "Dask: pip install"),
+        ("", "expected an address"),
+        ("localhost", "expected an address"),
+        ("tcp://a:1", "Dask; install it with `pip install"),
     ],
 )
 def test_a_scheduler_needs_an_address_and_dask(

@@ -214,13 +214,13 @@ def test_a_valid_run_has_nothing_to_shrink(
     run = plan_run(tmp_path, spec.directory_name)
     campaign.run(spec, run)
     assert run_command(["shrink", str(run.path)]) == 254
-    assert "nothing to shrink" in capsys.readouterr().err
+    assert "no check failed in this run" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("operation", "reason"),
     [
-        ({"at_s": 1.5, "client": 0, "f": "read"}, "operation 1 (read): at_s is not within"),
+        ({"at_s": 1.5, "client": 0, "f": "read"}, "operation 1 (read): at_s must be between 0"),
         ({"at_s": 0, "client": 9, "f": "read"}, "operation 1 (read): client must be at least 0"),
         ({"at_s": 0, "f": "read"}, "missing required field `client`"),
     ],

@@ -69,8 +69,8 @@ def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
 
 def test_it_is_refused_where_no_point_is_heard(tmp_path: Path) -> None:
     for target, environment, why in (
-        ("memorydb", "local", "does not hear what processes do"),
-        ("redis-model", "simulated", "marks no points"),
+        ("memorydb", "local", "cannot observe failpoints"),
+        ("redis-model", "simulated", "has no failpoints"),
     ):
         with pytest.raises(UsageError, match=why):
             assemble(Spec(target=target, environment=environment, nemesis="ambush"), tmp_path)

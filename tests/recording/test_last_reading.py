@@ -180,7 +180,7 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
 
     asyncio.run(traffic.write(run, env, last, 0.0, RecordedCommands()))
     assert [each.what for each in notes] == [
-        "not all that the application said was recorded: the disk is full"
+        "some of the application's traffic was not recorded: the disk is full"
     ]
     assert [op.type for op in found if op.f == "write"] == ["invoke", "ok"]
 

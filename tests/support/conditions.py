@@ -13,7 +13,7 @@ TIMEOUT_S = 60.0  # only a failing test waits this long
 # The lines that a run prints to stderr every 10 s, and so in any phase on a busy machine.
 PROGRESS = re.compile(
     r"(starting|connecting|healing:|reading|comparing|checking|judging|writing) "
-    r"|the application runs|.* ops/s "
+    r"|running |.* ops/s "
 )
 
 

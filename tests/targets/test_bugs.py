@@ -118,8 +118,8 @@ def test_a_process_logs_its_hits_ever_more_rarely() -> None:
 
 @pytest.mark.parametrize(
     ("target", "bug", "said"),
-    [("redis", "reads-not-held", "target redis has none"),
-     ("memorydb", "no-such-bug", "memorydb has reply-before-commit, reads-not-held")],
+    [("redis", "reads-not-held", "target redis has no deliberate bugs"),
+     ("memorydb", "no-such-bug", "memorydb; choose from: reply-before-commit, reads-not-held")],
 )  # fmt: skip
 def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: str) -> None:
     with pytest.raises(UsageError, match=said):

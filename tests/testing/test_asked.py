@@ -58,8 +58,8 @@ def test_a_kind_of_partition_is_a_word(system: System[Any, Any]) -> None:
 @pytest.mark.parametrize(
     ("text", "given", "why"),
     [
-        ("kill n9", {}, "'n9' is not a process"),
-        ("partition n9", {}, "'n9' is not a process"),
+        ("kill n9", {}, "unknown process 'n9'"),
+        ("partition n9", {}, "unknown process 'n9'"),
         ("", {}, "unknown fault ''"),
         ("kil primary", {}, "unknown fault 'kil'"),
         ("kill primary", {"victims": "n1"}, "unknown argument 'victims'"),

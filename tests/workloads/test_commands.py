@@ -44,7 +44,7 @@ def test_a_server_older_than_the_model_is_refused_not_accused() -> None:
             return "# Server\r\nredis_version:5.0.6\r\n"
 
     workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=4))
-    with pytest.raises(UsageError, match=r"knows Redis from 6\.2 on, not redis 5\.0\.6"):
+    with pytest.raises(UsageError, match=r"6\.2 or later, but the server is redis 5\.0\.6"):
         asyncio.run(workload.prepare(Old()))  # type: ignore[arg-type]
 
 

@@ -81,10 +81,11 @@ def _is_utf8(text: str) -> bool:
 def test_the_error_tells_how_a_value_is_damaged() -> None:
     whole = reply(VALUES, LONG)
     with pytest.raises(
-        WrongReply, match=rf"{LONG} as it was written: it is cut, 1024 of {len(whole)}"
+        WrongReply,
+        match=rf"{LONG} as it was written, but the reply is truncated \(1024 of {len(whole)}",
     ):
         VALUES.number("GET", whole[:1024])
-    with pytest.raises(WrongReply, match="it is other from byte 99 on"):
+    with pytest.raises(WrongReply, match="is different from byte 99 on"):
         VALUES.number("GET", whole[:99] + whole[100:])
 
 

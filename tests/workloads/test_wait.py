@@ -85,7 +85,7 @@ def test_a_count_of_wait_that_the_positions_allow_is_right(before, after):
 
 @pytest.mark.parametrize(("before", "behind"), [((9, 9), 9), ((9, 9), 10), ((9,), 0)])
 def test_a_replica_that_is_behind_and_has_not_gone_back_must_not_be_counted(before, behind):
-    with pytest.raises(WrongReply, match="no more replicas with the write"):
+    with pytest.raises(WrongReply, match="that have the write according to ROLE"):
         _check_positions(2, role(10, *before), role(11, 11, behind))
 
 

@@ -109,7 +109,9 @@ class AuditedLog:
     def _empty(self) -> AuditableEngine:
         engine = self._engine()
         if not isinstance(engine, AuditableEngine):
-            raise ValueError("this engine can't be compared")
+            raise ValueError(
+                "this storage engine does not support comparing its data with the transaction log"
+            )
         return engine
 
     # --- which keys differ

@@ -34,7 +34,10 @@ class Copies:
         """Add the batches that a copy has after n; raises ValueError if earlier ones were never
         read."""
         if after > self.last:
-            raise ValueError(f"the entries from {self.last + 1} to {after} were trimmed unread")
+            raise ValueError(
+                f"log entries {self.last + 1} to {after} were trimmed before the audit could read "
+                "them"
+            )
         for batch in batches:
             index = self._indices.get(batch.last)
             if batch.first == self.last + 1:
@@ -42,7 +45,7 @@ class Copies:
                 self.log.append(batch)
                 self._holders.append({copy: None})
             elif index is None or self.log[index] != batch:
-                self.differing.append(f"{copy} has another entry {batch.id}")
+                self.differing.append(f"{copy} has a conflicting entry at {batch.id}")
             else:
                 self._holders[index][copy] = None
 

@@ -84,7 +84,7 @@ class Differences:
 
     def _words(self, key: bytes, effect: Command | None) -> str:
         if effect is None:
-            return "a value that is not shown"
+            return "a value that could not be read"
         engine = self._alone(effect)
         if key not in engine.keys:
             return "nothing"

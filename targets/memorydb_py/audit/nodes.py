@@ -60,7 +60,7 @@ class NodeData:
             for start in range(0, len(keys), BATCH):
                 held |= await _held(connection, keys[start : start + BATCH])
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-            raise EnvironmentFailed(f"does not show its keys: {e}") from e
+            raise EnvironmentFailed(f"its keys could not be read: {e}") from e
         finally:
             await connection.close()
         return held

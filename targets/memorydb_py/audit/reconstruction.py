@@ -119,9 +119,17 @@ def changed_by_moves(logs: Mapping[str, Replayed]) -> dict[str, list[str]]:
         for move, keys in log.taken.items():
             source, were = given.get(move, ("", keys))
             if were is None:
-                changed[shard].append(f"{shard} owns slots by the move {move}, aborted by {source}")
+                changed[shard].append(
+                    f"{shard} owns the slots of migration {move}, which {source} aborted"
+                )
             elif were != keys:
-                changed[shard].append(f"the move {move} from {source} to {shard} changed writes")
+                changed[shard].append(
+                    f"slot migration {move} from {source} to {shard} lost, duplicated or altered "
+                    "writes"
+                )
             elif move in log.spared:
-                changed[shard].append(f"{shard} was flushed in the move {move}, and got its keys")
+                changed[shard].append(
+                    f"{shard} was flushed during slot migration {move}, but the migrated keys "
+                    "survived the flush"
+                )
     return changed

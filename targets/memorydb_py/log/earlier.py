@@ -55,22 +55,26 @@ async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -
         if _is_idle(disk):
             return
         host.log(
-            f"log: {old[0]} is of an earlier release, and is not used as there is "
-            f"{FIRST}-{begun[0]}: to open the older log, move all files {FIRST}-* away"
+            f"log: ignoring {old[0]} from an earlier release, because {FIRST}-{begun[0]} exists; "
+            f"to open the older log, move all {FIRST}-* files out of this directory"
         )
         return
     if META not in old:
-        raise Unreadable(f"{old[0]} is there without its {META}: move both here, or both away")
+        raise Unreadable(
+            f"found {old[0]} without its {META} file; restore {META}, or move the log files out "
+            "of this directory"
+        )
     try:
         read_meta(disk)
     except Damaged as e:
         raise Unreadable(
-            f"{e}, or not of this program: move it and segment-* away, and this AZ copies the log "
-            "of the other two; or give another --dir"
+            f"{e}, or not of this program's format; move it and segment-* out of this directory "
+            "so that this log replica copies the log from the other two, or use another --dir"
         ) from e
     if FIRST not in logs:
         raise Unreadable(
-            f"{META} is of an earlier release, whose log is now {FIRST}: give --shard {FIRST} too"
+            f"{META} is from an earlier release, whose log is now named {FIRST}; add --shard "
+            f"{FIRST}"
         )
     if begun:
         for name in filter(is_of_a_store, first.names()):
@@ -84,7 +88,7 @@ async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -
     await disk.fsync_dir()
     with contextlib.suppress(OSError):  # there may be no room for it
         await replace_meta(disk, _WIPED)  # with which d120ed1 waits
-    host.log(f"log: the files of an earlier release are now called {FIRST}-*")
+    host.log(f"log: renamed the files of an earlier release to {FIRST}-*")
 
 
 def _is_idle(disk: Disk) -> bool:
@@ -105,6 +109,6 @@ def _check_names(names: Sequence[str], logs: Sequence[str]) -> None:
     there = [log for log in there if not log.endswith("-damaged")]
     if there and not any(log in there for log in logs):
         raise Unreadable(
-            f"it has the log {', '.join(there)}, not {', '.join(logs)}: give --shard {there[0]}, "
-            "or another --dir"
+            f"the directory contains the log of {', '.join(there)}, not of {', '.join(logs)}; use "
+            f"--shard {there[0]} or another --dir"
         )

@@ -55,12 +55,14 @@ async def _talking(name: str, address: Address, secret: bytes) -> AsyncIterator[
     try:
         challenge = await talk.receive()
         if not isinstance(challenge, Challenge):
-            raise OSError(f"{address[0]}:{address[1]} is no AZ of a log")
+            raise OSError(f"{address[0]}:{address[1]} is not a transaction log replica")
         # A simulated run repeats every byte, so this nonce is no random one.
         nonces = challenge.nonce, hashlib.blake2b(challenge.nonce, digest_size=16).digest()
         talk.send(opening(secret, name, *nonces))
         if await talk.receive() != accepting(secret, name, *nonces):
-            raise OSError(f"{address[0]}:{address[1]} is not {name}, or has another secret")
+            raise OSError(
+                f"{address[0]}:{address[1]} is not {name}, or uses a different shared secret"
+            )
         yield talk
     finally:
         talk.close()
@@ -172,7 +174,9 @@ class NewLogs:
         await self.complete()
         if 2 * sum(its == log for _, its in self._lacking) > len(self._azs):
             self._lacking = [each for each in self._lacking if each[1] != log]
-            raise Unreachable(f"too few AZs have made the log of {log}")
+            raise Unreachable(
+                f"could not create the transaction log of {log} on a majority of the log replicas"
+            )
 
     async def complete(self) -> None:
         """Ask the AZs that lack a log."""

@@ -225,8 +225,10 @@ class Store:
     def check_durable(self, index: int) -> None:
         """Check a record that counts as durable: others rely on it from now on."""
         if index > self._segments.synced and index > self.base.index:
-            raise Broken(f"record {index} counts as durable, and the disk has those up to "
-                         f"{self._segments.synced}")  # fmt: skip
+            raise Broken(
+                f"record {index} was treated as durable, but only records up to "
+                f"{self._segments.synced} are synced to disk"
+            )
 
     # --- the base
 
@@ -256,7 +258,10 @@ class Store:
             return []
         base = index.before(first)
         if base.index > commit:
-            raise Broken(f"record {base.index} is trimmed, and {commit} is the last committed one")
+            raise Broken(
+                f"uncommitted record {base.index} was trimmed from the log; the last committed "
+                f"record is {commit}"
+            )
         index.begin_after(base, first)
         return segments.forget(first)
 

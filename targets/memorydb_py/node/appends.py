@@ -247,4 +247,6 @@ class Appends:
     def _check_empty(self) -> None:
         left = self._tracker.waiting or len(self._tracker.dirty)
         if left:
-            raise Broken(f"nothing is under way, and {left} changes wait for the log")
+            raise Broken(
+                f"{left} changes are waiting for a commit, but no append to the log is in flight"
+            )

@@ -146,7 +146,9 @@ class Follower:
             return
         lacks = f"log: it begins after {upto}, this node is at {self._progress.id}"
         if self._objects is None:
-            raise SystemExit(f"{lacks}, and needs a snapshot to start from: give --snapshots")
+            raise SystemExit(
+                f"{lacks}, so the node must first restore a snapshot; pass --snapshots"
+            )
         sometimes("a replica lacked entries that were trimmed")
         self._once.log(f"{lacks}, and waits until there is a snapshot to start from")
         self._owner.demoted()

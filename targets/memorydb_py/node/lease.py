@@ -155,7 +155,9 @@ class Lease:
 
     def _prolong(self, end: int) -> None:
         if end > self._latest:
-            raise Broken(f"the lease lasts until {end}, and was asked for until {self._latest}")
+            raise Broken(
+                f"the lease was extended until {end}, but was requested only until {self._latest}"
+            )
         if self._undecided:
             sometimes("a lease was renewed after it had ended")
         self.until = end

@@ -341,7 +341,7 @@ class Node:
     def commit(self, position: int) -> None:
         before, self.committed = self.committed, position
         if position < before:
-            raise Broken(f"{before} entries were committed, and now {position} are")
+            raise Broken(f"the number of committed entries decreased from {before} to {position}")
         waiters = self._waiters
         if waiters:
             for each in range(before + 1, position + 1):

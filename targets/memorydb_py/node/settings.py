@@ -111,7 +111,9 @@ class Settings:
         given: dict[str, int | str] = {}
         for name, text in options.items():
             if name not in known:
-                raise ValueError(f"{name}: unknown; a node has {', '.join(known)}")
+                raise ValueError(
+                    f"{name}: unknown option for a memorydb node; choose from: {', '.join(known)}"
+                )
             given[known[name].name] = text if name in _TEXTS else _number(name, text)
         settings = cls(**given)  # type: ignore[arg-type]
         settings.check()
@@ -129,14 +131,15 @@ class Settings:
         except ValueError as e:
             raise ValueError(f"notify-keyspace-events: {e}") from e
         if self.answers_as not in VERSIONS:
-            raise ValueError(f"answers-as={self.answers_as}: give {' or '.join(VERSIONS)}")
+            raise ValueError(f"answers-as={self.answers_as}: expected {' or '.join(VERSIONS)}")
         drift = self.drift_percent / 100
         longest = self.lease_ms / (1 - drift) + MARGIN_MS
         least = math.ceil(longest * (1 + drift))
         if self.backoff_ms < least:
             raise ValueError(
-                f"backoff-ms={self.backoff_ms}: with lease-ms={self.lease_ms} and clocks that "
-                f"drift by {self.drift_percent} % it must be at least {least}"
+                f"backoff-ms={self.backoff_ms}: must be at least {least} with "
+                f"lease-ms={self.lease_ms} and drift-percent={self.drift_percent}, or two "
+                "primaries could hold a lease at once"
             )
 
 

@@ -19,9 +19,10 @@ def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
     for n, changed in tracker._pending:
         if n <= position:
             continue
-        shown = "the whole key space" if outcome.whole else None
+        shown = "the whole keyspace" if outcome.whole else None
         shown = shown or next((printable(key) for key in changed if key in keys), None)
         if shown is not None:
             raise Broken(
-                f"a reply that shows {shown} of entry {n} leaves when entry {position} is committed"
+                f"a reply would expose an uncommitted write to {shown} (log entry {n}), because "
+                f"it waits only for entry {position} to commit"
             )

@@ -28,7 +28,9 @@ def from_text(text: str) -> list[Range]:
         slots, _, moves = word.partition("/")
         first, _, last = slots.partition("-")
         if not 0 <= int(first) <= int(last) < SLOTS:
-            raise ValueError(f"{word}: give ranges of slots from 0 to {SLOTS - 1}, as in 0-5460")
+            raise ValueError(
+                f"{word}: expected slot ranges between 0 and {SLOTS - 1}, such as 0-5460"
+            )
         ranges.append((int(first), int(last), int(moves or 0)))
     return ranges
 

@@ -95,8 +95,8 @@ def read(file: bytes) -> Snapshot:
     its = fields.get(FORMAT, b"1").decode(errors="replace")
     if its not in ("1", "2", "3"):
         raise Newer(
-            f"its format is {its}, this release reads up to {NEWEST_FORMAT}: start the release "
-            "that wrote it, or a later one"
+            f"its format is {its}, this release reads up to {NEWEST_FORMAT}; use the release that "
+            "wrote the snapshot, or a later one"
         )
     try:
         epoch, _, n = fields[POSITION].partition(b".")

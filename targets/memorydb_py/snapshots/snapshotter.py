@@ -166,7 +166,10 @@ class Snapshotter:
     def _copy(self) -> Copy:
         engine = self._engine()
         if not isinstance(engine, StorableEngine):
-            raise SystemExit("snapshots: this engine can't be stored: run the shard without them")
+            raise SystemExit(
+                "snapshots: this storage engine does not support snapshots; run the shard "
+                "without snapshots"
+            )
         return Copy(self._host, engine, self._version)
 
 

@@ -1,4 +1,4 @@
-"""`python -m targets.replicated.redis_model`: a node of the model as a real process."""
+"""Run one node of the Python model of Redis (target redis-model) as a real process."""
 
 from __future__ import annotations
 
@@ -27,16 +27,22 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m targets.replicated.redis_model", description=__doc__
     )
-    parser.add_argument("--name", default="n1")
-    parser.add_argument("--listen", type=address, default=("127.0.0.1", 6379))
-    parser.add_argument("--peer", action="append", default=[], metavar="NAME=HOST:PORT")
-    parser.add_argument("--replicaof", default=None, metavar="NAME")
-    parser.add_argument("--option", action="append", default=[], metavar="NAME=VALUE")
-    parser.add_argument("--dir", type=Path, default=Path())
-    parser.add_argument("--bug", choices=sorted(BUGS), metavar="NAME",
-                        help="a deliberate bug, see `harness list`")  # fmt: skip
-    parser.add_argument("--dial-from", type=ports, metavar="LOW-HIGH",
-                        help="open connections from these ports")  # fmt: skip
+    add = parser.add_argument
+    # fmt: off
+    add("--name", default="n1", help="name of this node [n1]")
+    add("--listen", type=address, default=("127.0.0.1", 6379), metavar="HOST:PORT",
+        help="address to listen on [127.0.0.1:6379]")
+    add("--peer", action="append", default=[], metavar="NAME=HOST:PORT",
+        help="address of another node; can be repeated")
+    add("--replicaof", default=None, metavar="NAME", help="start as a replica of this peer")
+    add("--option", action="append", default=[], metavar="NAME=VALUE",
+        help="set a Redis configuration option, such as appendonly=yes; can be repeated")
+    add("--dir", type=Path, default=Path(), help="data directory [the current directory]")
+    add("--bug", choices=sorted(BUGS), metavar="NAME",
+        help="enable a deliberate bug; `harness list` shows the names")
+    add("--dial-from", type=ports, metavar="LOW-HIGH",
+        help="source port range for outgoing connections")
+    # fmt: on
     given = parser.parse_args()
     peers = {name: address(at) for name, _, at in (p.partition("=") for p in given.peer)}
     options = {name: value for name, _, value in (o.partition("=") for o in given.option)}
@@ -45,7 +51,9 @@ def main() -> None:
     except ValueError as e:
         parser.error(str(e))
     if given.replicaof is not None and given.replicaof not in peers:
-        parser.error(f"--replicaof {given.replicaof}: give --peer {given.replicaof}=HOST:PORT too")
+        parser.error(
+            f"--replicaof {given.replicaof} also requires --peer {given.replicaof}=HOST:PORT"
+        )
     host = RealHost(given.name, given.listen, peers, given.dir)
     if given.bug is not None:
         plant(BUGS[given.bug], Logged(given.bug, host.log))

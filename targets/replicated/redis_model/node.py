@@ -182,7 +182,9 @@ class Node:
             return ()
         outcome = self.engine.apply([entry])
         if isinstance(outcome.reply, Error):
-            raise ValueError(f"{entry[0]!r} of the stream can't be applied: {outcome.reply}")
+            raise ValueError(
+                f"cannot apply {entry[0]!r} from the replication stream: {outcome.reply}"
+            )
         return outcome.writes
 
     def replace(self, payload: bytes, stream_id: str, offset: int) -> None:

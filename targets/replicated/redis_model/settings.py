@@ -43,7 +43,9 @@ class Settings:
         given = {}
         for name, text in options.items():
             if name not in parsers:
-                raise ValueError(f"{name}: unknown; the model has {', '.join(parsers)}")
+                raise ValueError(
+                    f"{name}: unknown option for redis-model; choose from: {', '.join(parsers)}"
+                )
             try:
                 given[name.replace("-", "_")] = parsers[name](text)
             except ValueError as e:
@@ -53,7 +55,7 @@ class Settings:
 
 def _yes_no(text: str) -> bool:
     if text not in ("yes", "no"):
-        raise ValueError("give yes or no")
+        raise ValueError("expected yes or no")
     return text == "yes"
 
 
@@ -63,11 +65,11 @@ def _within(text: str, least: float, most: float) -> float:
     except ValueError:
         value = math.nan
     if not least <= value <= most:
-        raise ValueError(f"give a number between {least:g} and {most:g}")
+        raise ValueError(f"expected a number between {least:g} and {most:g}")
     return value
 
 
 def _policy(text: str) -> str:
     if text not in ("always", "everysec", "no"):
-        raise ValueError("give always, everysec or no")
+        raise ValueError("expected always, everysec or no")
     return text

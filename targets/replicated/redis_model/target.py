@@ -75,11 +75,11 @@ class RedisModel(OperatorFailover):
         super().__init__(env, options)
         if self.starter is None:
             raise UsageError(
-                "redis-model can't attach to servers that already run: give --target redis"
+                "target redis-model cannot attach to running servers; use --target redis"
             )
         for flag, value in (("binary", options.binary), ("password", options.credentials.password)):
             if value:
-                raise UsageError(f"--{flag}: redis-model does not support it")
+                raise UsageError(f"--{flag} is not supported by target redis-model")
         self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
         self._python = sys.executable
         self._simulated: dict[str, Node] = {}
@@ -97,8 +97,8 @@ class RedisModel(OperatorFailover):
         if self._settings.appendonly:
             return None
         return Suggestion(
-            "redis-model runs without persistence (appendonly no), so a node that is killed comes "
-            "back empty: give {options} to test what it keeps",
+            "redis-model runs without persistence (appendonly no), so a killed node restarts "
+            "empty; pass {options} to test durability",
             {"appendonly": "yes", "appendfsync": "always"},
         )
 

@@ -71,7 +71,7 @@ def test_replies_are_judged_with_watches_and_choices_of_the_server(
 
 
 def test_the_workload_sends_nothing() -> None:
-    with pytest.raises(UsageError, match="give --application"):
+    with pytest.raises(UsageError, match="pass --application"):
         application().generator()
     op = Op(0, 0, "invoke", 1, "exec", [0, [INCREMENT, None, 0, None]])
     assert list(application().keys_of(op)) == ["a"]

@@ -67,10 +67,10 @@ def nothing_elsewhere(right: Callable[..., Any], self: Admission, session: Any, 
 @pytest.mark.parametrize(
     ("owner", "name", "lie", "why"),
     [
-        (Admission, "redirect", nothing_elsewhere, "answers reads of slot"),
-        (commands, "_members", replica_first, "CLUSTER SLOTS of n1 names"),
-        (commands, "leader_of", of_itself, "as the primary of slots"),
-        (Cluster, "moved", to_a_replica, "sends clients of slot"),
+        (Admission, "redirect", nothing_elsewhere, "serves reads for slot"),
+        (commands, "_members", replica_first, "CLUSTER SLOTS on n1 lists"),
+        (commands, "leader_of", of_itself, "as the primary for slots"),
+        (Cluster, "moved", to_a_replica, "redirects slot"),
     ],
 )
 def test_lies_are_found(

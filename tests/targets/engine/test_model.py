@@ -209,7 +209,7 @@ def test_replies_that_no_order_explains_are_invalid() -> None:
 
 def test_a_server_that_does_not_name_its_commands_is_refused_in_one_line(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="commands", seed=1)
-    with pytest.raises(UsageError, match="needs the command COMMAND"):
+    with pytest.raises(UsageError, match="requires the server to support COMMAND"):
         execute_run(spec, plan_run(tmp_path, spec.directory_name))
 
 

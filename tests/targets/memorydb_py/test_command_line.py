@@ -35,9 +35,11 @@ def refusal(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
 
 INVALID = {
     "node --name n1 --listen 127.0.0.1:1 --option backoff-ms=1": "must be at least",
-    "node --name n1 --listen 127.0.0.1:1 --option nosuch=1": "nosuch: unknown; a node has lease-ms",
-    "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "--az must name az9 too",
-    "az --name az1 --listen nowhere": "give HOST:PORT",
+    "node --name n1 --listen 127.0.0.1:1 --option nosuch=1": (
+        "nosuch: unknown option for a memorydb node; choose from: lease-ms"
+    ),
+    "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "also list this log replica, az9",
+    "az --name az1 --listen nowhere": "expected HOST:PORT",
 }
 
 
@@ -52,23 +54,23 @@ def test_invalid_arguments_of_a_process_print_one_line(
 def test_a_process_with_invalid_arguments_exits_without_a_traceback(tmp_path: Path) -> None:
     done = started("az", "--name", "az1", "--listen", "nowhere", "--dir", str(tmp_path))
     assert done.returncode == 2
-    assert "give HOST:PORT" in done.stderr.splitlines()[-1]
+    assert "expected HOST:PORT" in done.stderr.splitlines()[-1]
     assert "Traceback" not in done.stderr
 
 
 @pytest.mark.parametrize(
     ("argv", "reason"),
     [
-        (["az", "--name", "az1", "--listen", ":7001"], "give HOST:PORT"),
-        (["az", "--name", "az1", "--listen", "0.0.0.0:7001"], "give --secret-file too"),
-        (["az", "--name", "az1", "--listen", "[::]:7001"], "give --secret-file too"),
-        (["node", "--name", "n1", "--listen", "0.0.0.0:7001"], "give --password-file too"),
+        (["az", "--name", "az1", "--listen", ":7001"], "expected HOST:PORT"),
+        (["az", "--name", "az1", "--listen", "0.0.0.0:7001"], "--secret-file is required"),
+        (["az", "--name", "az1", "--listen", "[::]:7001"], "--secret-file is required"),
+        (["node", "--name", "n1", "--listen", "0.0.0.0:7001"], "--password-file is required"),
         (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--option", "requirepass=x"],
-         "give --password-file"),
+         "use --password-file"),
         (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--password-file", "none"],
          "none: No such file or directory"),
         (["node", "--name", "n1", "--listen", "127.0.0.1:7001", "--az", "az1=7001"],
-         "give HOST:PORT"),
+         "expected HOST:PORT"),
     ],
 )  # fmt: skip
 def test_what_is_not_safe_is_refused_in_one_line(
@@ -124,7 +126,7 @@ NEEDS = {"az": "--dir", "snapshotter": "--snapshots", "objects": "--snapshots"} 
     [
         ("az", "full", "No space left on device"),
         soak("az", "read-only", "Read-only file system"),
-        ("az", "a file", "it is no folder"),
+        ("az", "a file", "not a directory"),
         ("az", "below a file", "Not a directory"),
         ("snapshotter", "read-only", "Read-only file system"),
         soak("objects", "full", "No space left on device"),

@@ -49,7 +49,7 @@ def test_version_1_did_not_say_how_long_a_lease_is() -> None:
     ],
 )
 def test_what_is_no_entry_is_not_decoded(payload: bytes) -> None:
-    with pytest.raises(entries.Undecodable, match="an entry can't be decoded"):
+    with pytest.raises(entries.Undecodable, match="cannot decode a log entry"):
         entries.decode(payload)
 
 
@@ -67,7 +67,7 @@ def test_an_entry_that_can_not_be_decoded_ends_the_process_with_a_line() -> None
         others = [name for name in shards.names if name != primary]
         while any(shards.processes[name].state == "running" for name in others):
             await asyncio.sleep(0.01)
-        lines = [line for line in shards.lines if "an entry can't be decoded" in line]
+        lines = [line for line in shards.lines if "cannot decode a log entry" in line]
         assert {line.split()[0] for line in lines} >= set(others)
 
     Shards(5, options=SHORT).run(story)

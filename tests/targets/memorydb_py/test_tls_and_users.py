@@ -63,12 +63,12 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
 @pytest.mark.parametrize(
     ("given", "reason"),
     [
-        ("--tls-key {key}", "only with --tls-cert"),
-        ("--tls-cert {cert}", "give certificates and the key"),
-        ("--tls-cert {users} --tls-key {key}", "as PEM"),
+        ("--tls-key {key}", "and require --tls-cert"),
+        ("--tls-cert {cert}", "certificates and the private key"),
+        ("--tls-cert {users} --tls-key {key}", "expected PEM"),
         ("--tls-cert {cert} --tls-key none", "none: No such file"),
         ("--acl-file {cert}", "cert: line 1: give `user NAME RULE ...`"),
-        ("--acl-file /dev/null --listen 0.0.0.0:7001", "give --password-file too"),
+        ("--acl-file /dev/null --listen 0.0.0.0:7001", "--password-file is required"),
     ],
 )
 def test_wrong_files_are_refused_in_one_line(given, reason, files, capsys):

@@ -49,13 +49,13 @@ def test_files_are_those_of_the_folder_where_the_user_is(
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("sh {prt}", "{prt} is unknown: there are {host} {port} {dir} {node} {primary}"),
-        ("sh {port} --follow {primary}", "only replicas have {primary}: put it into brackets"),
-        ("sh {port} [--follow {primary}", "only replicas have {primary}: put it into brackets"),
-        ("sh", "{port} is missing"),
-        ("", "give the program first"),
+        ("sh {prt}", "{prt}; available placeholders: {host} {port} {dir} {node} {primary}"),
+        ("sh {port} --follow {primary}", "{primary} applies only to replicas; put"),
+        ("sh {port} [--follow {primary}", "{primary} applies only to replicas; put"),
+        ("sh", "must contain {port}"),
+        ("", "must start with a program"),
         ("sh '{port}", "No closing quotation"),
-        ("/no/such/program {port}", "/no/such/program is not a program on PATH"),
+        ("/no/such/program {port}", "'/no/such/program' is neither a program on PATH"),
     ],
 )
 def test_a_command_that_can_not_work_is_refused(text: str, said: str) -> None:
@@ -139,7 +139,7 @@ def test_a_command_that_keeps_nothing_of_killed_nodes_is_told(
 def test_the_last_words_of_a_program_that_ends_are_told(mydb: Path) -> None:
     ran = harness(mydb.parent, "--command", "./mydb --port {port}")
     assert (ran.code, ran.out) == (254, "")
-    assert ran.err == "harness: mydb did not start: n1 ended: mydb: what is --port?\n"
+    assert ran.err == "harness: mydb did not start: n1 exited: mydb: what is --port?\n"
 
 
 @pytest.mark.real
@@ -157,10 +157,10 @@ def test_a_server_that_wants_a_password_is_not_waited_for(
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        (("--target", "sentinel"), "it does not start target sentinel"),
-        (("--env", "simulated"), "which --env simulated does not"),
-        (("--nodes", "127.0.0.1:1"), "which --env external does not"),
-        (("--option", "a=b"), "put it into --command"),
+        (("--target", "sentinel"), "cannot be used with target sentinel"),
+        (("--env", "simulated"), "--env simulated, which does not start"),
+        (("--nodes", "127.0.0.1:1"), "--env external, which does not start"),
+        (("--option", "a=b"), "put the program and its options in --command"),
     ],
 )
 def test_what_a_command_can_not_start_is_refused(

@@ -73,7 +73,7 @@ def test_nodes_of_two_clusters_are_refused_with_both_names(
     at[B] = "bb"  # a node by another address
     assert len(cluster_nodes([A, B], Credentials())) == 3
     at[B] = "ff"
-    with pytest.raises(UsageError, match=r"10\.0\.0\.2:7000 is no node .* of 127\.0\.0\.1:7000"):
+    with pytest.raises(UsageError, match=r"10\.0\.0\.2:7000 is not in .* as 127\.0\.0\.1:7000"):
         cluster_nodes([A, B], Credentials())
 
 
@@ -82,7 +82,9 @@ def test_a_node_that_is_given_and_gone_is_refused(
 ) -> None:
     said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     assert len(cluster_nodes([A, ("127.0.0.1", 7002)], Credentials())) == 3
-    with pytest.raises(UsageError, match=r"does not answer, and 127\.0\.0\.1:7000 lists no node"):
+    with pytest.raises(
+        UsageError, match=r"does not answer, and 127\.0\.0\.1:7000 lists no running"
+    ):
         cluster_nodes([A, B], Credentials())
 
 
@@ -104,7 +106,7 @@ def test_a_replica_that_sentinels_find_down_is_left_out(
     }
     found = watched_nodes([("10.0.0.9", 26379)], Credentials())
     assert found == [("10.0.0.1", 6379), ("10.0.0.3", 6379)]
-    assert "left out: 10.0.0.2:6379" in capfd.readouterr().err
+    assert "skipping the replica 10.0.0.2:6379" in capfd.readouterr().err
 
 
 def test_sentinels_of_two_primaries_are_refused(
@@ -120,7 +122,7 @@ def test_sentinels_of_two_primaries_are_refused(
         at[B] = [flat(name="other"), flat(name="shop", port=port, runid=runid)]
         assert watched_nodes([A, B], Credentials()) == [("10.0.0.1", 1)]
     at[B] = [flat(name="shop", port="2", runid="b")]
-    with pytest.raises(UsageError, match="does not watch the primary that"):
+    with pytest.raises(UsageError, match="do not monitor the same primary"):
         watched([A, B], Credentials())
 
 
@@ -161,4 +163,4 @@ def test_sentinels_of_both_vendors_are_known(
     assert watched_nodes([own], Credentials()) == [primary]
     assert watched([own], Credentials()).down_after_ms == 30_000
     code = run_command(["run", "--nodes", f"{own[0]}:{own[1]}", "--results", str(tmp_path)])
-    assert (code, "give --target sentinel" in capfd.readouterr().err) == (254, True)
+    assert (code, "use --target sentinel" in capfd.readouterr().err) == (254, True)

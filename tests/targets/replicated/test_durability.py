@@ -15,9 +15,9 @@ from targets.replicated.durability import ask_settings, weakness, weakness_of_no
 @pytest.mark.parametrize(
     ("appendonly", "appendfsync", "save", "said"),
     [
-        ("no", "always", "", "comes back empty"),
-        ("no", "always", "3600 1", "as it was some time ago"),
-        ("yes", "everysec", "", "may lack those of the last 2 s"),
+        ("no", "always", "", "restarts empty"),
+        ("no", "always", "3600 1", "since its last snapshot"),
+        ("yes", "everysec", "", "can lose the last 2 s of writes"),
         ("yes", "no", "", None),  # what is written survives the process, though not the machine
         ("yes", "always", "3600 1", None),
     ],

@@ -61,7 +61,7 @@ def test_two_primaries_are_told_before_the_replica_that_follows_the_other_one(
 
     async def scenario() -> None:
         async with attached(ports, tmp_path / "run") as target:
-            with pytest.raises(EnvironmentFailed, match="n1 and n2 claim to be the primary, and "):
+            with pytest.raises(EnvironmentFailed, match=r"n1 and n2 each claim to .*, and "):
                 await target._wait_for_replica("n3", 0.5)
 
     try:
@@ -89,7 +89,7 @@ def test_replicas_are_waited_for_while_their_primary_begins_another_history(
         nonlocal primary
         async with attached([primary_port, replica_port], tmp_path / "run") as target:
             await target.settle(10)
-            assert "comes back empty: set appendonly yes" in str(target.volatile)
+            assert "restarts empty; set appendonly yes" in str(target.volatile)
             primary.stop()
             # The replica comes back after the wait has begun.
             rights = ("on", "nopass", "~*", "&*", "+@all", "-psync")

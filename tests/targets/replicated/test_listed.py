@@ -79,7 +79,7 @@ def test_a_replica_is_a_node_although_only_its_primary_was_named(nothing_left: P
     assert made.read_record().nodes == ["n1", "n2"]
     assert results.claims["copies"].valid is True, results.claims["copies"].why
     assert results.valid == "unknown"
-    assert "nobody looked at 127.0.0.1:1, a replica of n1" in results.why
+    assert "127.0.0.1:1, a replica of n1, was not checked" in results.why
 
 
 @pytest.mark.real

@@ -159,17 +159,17 @@ def test_a_primary_off_the_bus_is_replaced_though_its_replica_follows_it(
 
 
 def test_a_cluster_needs_a_server_that_announces_its_bus(nothing_left: Path) -> None:
-    with pytest.raises(UsageError, match=r"needs Redis 7\.0 or later"):
+    with pytest.raises(UsageError, match=r"requires Redis 7\.0 or later"):
         run(nothing_left, target="cluster", time_limit_s=1, binary=str(server("redis-6.2")))
 
 
 @pytest.mark.parametrize(
     ("target", "options", "message"),
     [
-        ("cluster", {"shards": "7"}, "shards=7: give 1 to 6"),
-        ("cluster", {"moves": "slow"}, "moves=slow: give classic, atomic, abandoned"),
-        ("sentinel", {"quorum": "4"}, "quorum: there are 3 Sentinels"),
-        ("sentinel", {"quorum": "x"}, "quorum=x: give a whole number"),
+        ("cluster", {"shards": "7"}, "shards=7: expected a number from 1 to 6"),
+        ("cluster", {"moves": "slow"}, "moves=slow: choose from: classic, atomic, abandoned"),
+        ("sentinel", {"quorum": "4"}, "quorum cannot exceed the number of Sentinels .3."),
+        ("sentinel", {"quorum": "x"}, "quorum=x: expected a whole number"),
     ],
 )
 def test_wrong_options_are_refused(
@@ -255,9 +255,9 @@ def test_targets_that_can_t_follow_say_which_can(nothing_left: Path) -> None:
     asked = {"environment": "external", "time_limit_s": 1}
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
         given = addresses(ports)
-        with pytest.raises(UsageError, match="is a node of a cluster: give --target cluster"):
+        with pytest.raises(UsageError, match="is a cluster node; use --target cluster"):
             run(nothing_left, target="redis", addresses=given, **asked)
-        with pytest.raises(UsageError, match="is no Sentinel"):
+        with pytest.raises(UsageError, match="is not a Sentinel"):
             run(nothing_left, target="sentinel", addresses=given, **asked)
 
 
@@ -302,7 +302,7 @@ def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
 
 @pytest.mark.parametrize("given", ["n9=/x", "n1=", "n1=/x,/y"])
 def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -> None:
-    with pytest.raises(UsageError, match=r"--binary .*: give a path, or n1=PATH,n2=PATH"):
+    with pytest.raises(UsageError, match=r"--binary .*: expected a path, .* n1=PATH,n2=PATH"):
         run(nothing_left, binary=given, time_limit_s=1)
 
 

@@ -111,8 +111,8 @@ class Acceptor:
         own = self._store.index
         if own.base.index <= index <= self._commit.index and own.term_at(index) != term:
             raise Broken(
-                f"record {index} of term {own.term_at(index)} is committed, and the leader of term "
-                f"{self._terms.current} has one of term {term}"
+                f"record {index} is committed with term {own.term_at(index)}, but the leader of "
+                f"term {self._terms.current} sent a conflicting record with term {term}"
             )
 
     async def _enters(self, term: int, reply: Reply) -> bool:

@@ -28,7 +28,7 @@ class CommitIndex:
         """Note that the records up to an index are committed. The last members record among them
         is saved, as it says who may vote when this AZ starts again."""
         if index < self.index:
-            raise Broken(f"the commit index falls from {self.index} to {index}")
+            raise Broken(f"the commit index decreased from {self.index} to {index}")
         self._known = index
         for at, _ in reversed(self._store.index.members):
             if at <= index:

@@ -207,7 +207,7 @@ class Terms:
     def follow(self) -> None:
         """Follow the leader of the present term, which was just heard from."""
         if self.leads:
-            raise Broken(f"two AZs lead the log in term {self.current}")
+            raise Broken(f"two log replicas are both the leader in term {self.current}")
         self.role, self._requested = "follower", None
         self.heard = self._loop.time()
 

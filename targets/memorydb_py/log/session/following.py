@@ -98,7 +98,10 @@ class Following:
             if last <= received:
                 continue
             if first > received + 1 or (first <= received and self._has_delivered):
-                raise Broken(f"entries {first} to {last} are delivered after {received}")
+                raise Broken(
+                    f"log entries {first} to {last} were delivered out of order, after entry "
+                    f"{received}"
+                )
             self._received, self._has_delivered = last, True
             self._deliver(Batch(record.epoch, first, last, record.payload))
 

@@ -131,5 +131,5 @@ class Requests:
 def _is_open(number: int, future: asyncio.Future[None]) -> bool:
     """Return whether somebody waits for the answer to a proposal, which comes once."""
     if future.done() and not future.cancelled():
-        raise Broken(f"proposal {number} is answered a second time")
+        raise Broken(f"append request {number} received a second reply from the log")
     return not future.done()

@@ -60,8 +60,8 @@ def read_meta(disk: Disk, name: str = META) -> Meta:
             return msgspec.structs.replace(msgspec.convert(fields, Meta), format=2)
         if number != FORMAT:
             raise Unreadable(
-                f"{name} is of format {number}, this release reads 1 to {FORMAT}: start the "
-                "release that wrote it, or a later one"
+                f"{name} has format {number}, but this release reads only formats 1 to {FORMAT}; "
+                "use the release that wrote the file, or a later one"
             )
         return msgspec.convert(fields[_FORMAT_AT + 1 :], Meta)
     except msgspec.MsgspecError as e:
@@ -116,8 +116,10 @@ class MetaFile:
             now = msgspec.structs.replace(now, term=term, vote=None)
         if vote is not None:
             if term != now.term or now.vote not in (None, vote):
-                raise Broken(f"a vote for {vote} in term {term}, after one for {now.vote} in term "
-                             f"{now.term}")  # fmt: skip
+                raise Broken(
+                    f"a vote for {vote} in term {term} was cast by a log replica that had already "
+                    f"voted for {now.vote} in term {now.term}"
+                )
             now = msgspec.structs.replace(now, vote=vote)
         if agreed is not None:
             now = msgspec.structs.replace(now, agreed=agreed)
@@ -157,5 +159,7 @@ class MetaFile:
         """Check that a vote may be sent, or counted: it is not given twice, also after a crash."""
         saved = self.saved
         if saved.term < term or (saved.term == term and saved.vote != vote):
-            raise Broken(f"a vote for {vote} in term {term} counts, and the disk has one for "
-                         f"{saved.vote} in term {saved.term}")  # fmt: skip
+            raise Broken(
+                f"a vote for {vote} in term {term} was used before it was saved: the disk has a "
+                f"vote for {saved.vote} in term {saved.term}"
+            )

@@ -30,7 +30,7 @@ def test_an_entry_is_compared_although_it_was_trimmed_since() -> None:
     copies.take("az3", 10, [])
     assert copies.compared() == 0
     assert len(copies.differing) == 10
-    assert copies.differing[0] == "az2 has another entry 1.1"
+    assert copies.differing[0] == "az2 has a conflicting entry at 1.1"
 
 
 def test_batches_that_overlap_are_not_the_same() -> None:
@@ -43,7 +43,7 @@ def test_batches_that_overlap_are_not_the_same() -> None:
 def test_entries_that_were_trimmed_unread_are_an_error() -> None:
     copies = Copies()
     copies.take("az1", 0, batches(1, 3))
-    with pytest.raises(ValueError, match="from 4 to 6 were trimmed unread"):
+    with pytest.raises(ValueError, match="entries 4 to 6 were trimmed before the audit"):
         copies.take("az2", 6, batches(7, 9))
     copies.take("az1", 3, batches(4, 6))
     copies.take("az2", 6, batches(7, 9))

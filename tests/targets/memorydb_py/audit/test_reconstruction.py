@@ -58,7 +58,7 @@ def test_a_flush_must_not_spare_the_keys_that_are_coming() -> None:
         return changed_by_moves({"s2": replayed(log_of(*log))})["s2"]
 
     assert told(begin, flush, entries.Own("m")) == [
-        "s2 was flushed in the move m, and got its keys"
+        "s2 was flushed during slot migration m, but the migrated keys survived the flush"
     ]
     assert told(flush, begin, entries.Own("m"), flush) == []
     assert told(begin, flush, entries.Drop("m")) == []
@@ -73,7 +73,7 @@ def test_an_aborted_move_gives_nothing() -> None:
     ("given", "changed"),
     [
         ({"m": "e"}, ""),
-        ({"m": "f"}, "m from s1 to s2 changed writes"),
+        ({"m": "f"}, "m from s1 to s2 lost, duplicated or altered writes"),
         ({"m": None}, "aborted"),
         ({}, ""),
     ],

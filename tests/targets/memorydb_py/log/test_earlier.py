@@ -82,13 +82,13 @@ def test_a_log_of_format_1_becomes_the_first_one(create: bool) -> None:
 
 REFUSED: dict[str, tuple[Mapping[str, bytes], str, str]] = {
     "a later format": ({"s1-meta": meta(4, "new"), f"s1-{FIRST_SEGMENT}": b"x"}, "s1",
-                       "meta is of format 4, this release reads 1 to 3"),
+                       "meta has format 4, but this release reads only formats 1 to 3"),
     "a later format whose fields differ": ({"s1-meta": meta(9, incarnation=-1)}, "s1",
-                                           "meta is of format 9"),
+                                           "meta has format 9"),
     "somebody else's meta": ({"meta": b"{}", "video": b"x"}, "s1", "or not of this program"),
     "damaged metadata of format 1": (OLD | {"meta": OLD["meta"][:-1]}, "s1", "meta is damaged"),
     "no metadata of format 1": ({FIRST_SEGMENT: segment(3)}, "s1", "without its meta"),
-    "format 1 without its shard": (OLD, "s2", "give --shard s1 too"),
+    "format 1 without its shard": (OLD, "s2", "add --shard s1"),
 }  # fmt: skip
 
 
@@ -105,7 +105,7 @@ def test_what_cannot_be_read_is_refused_in_a_line_and_left_alone(case: str, crea
 
 def test_an_az_whose_logs_have_other_names_says_so() -> None:
     lines, then, exits = started({f"orders-{n}": data for n, data in OLD.items()})
-    assert "it has the log orders, not s1: give --shard orders" in lines[0]
+    assert "contains the log of orders, not of s1; use --shard orders" in lines[0]
     assert (len(lines), len(then), exits) == (1, 2, [1])
 
 
@@ -129,7 +129,7 @@ def test_another_log_beside_format_1_is_opened_and_the_older_one_named(
 ) -> None:
     """What the AZ served until now stays."""
     lines, files, exits = started(OLD | beside)
-    assert "to open the older log, move all files s1-* away" in lines[0]
+    assert "to open the older log, move all s1-* files out" in lines[0]
     assert files.items() >= OLD.items()
     assert files.keys() >= beside.keys()
     assert not exits

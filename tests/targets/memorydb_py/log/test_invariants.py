@@ -40,7 +40,7 @@ class Case(NamedTuple):
 CASES = {
     "the commit index falls": Case(
         [("Acceptor.append", "min(append.commit, match) > self._commit.index", "True")],
-        "the commit index falls from",
+        "the commit index decreased from",
     ),
     "a committed record is replaced": Case(
         [("Terms.vote", "self._is_new_enough(vote)", "True")],
@@ -52,7 +52,7 @@ CASES = {
     ),
     "two leaders in a term": Case(
         [("Terms.voted", "not vote.granted", "vote.pre and not vote.granted")],
-        "two AZs lead",
+        "two log replicas are both the leader",
     ),
     "a vote that is sent before it is saved": Case(
         [("Terms.vote",
@@ -66,18 +66,18 @@ CASES = {
     ),
     "a gap": Case(
         [("Feeds._send", "feed.next += 1", "feed.next += 1 + (feed.next % 50 == 0)")],
-        "entries ",
+        "log entries ",
     ),
     "a repetition": Case(
         [("Following._take", "last <= received", "False"),
          ("Feeds._send", "record.last > feed.after", "True"),
          ("Following.choose", "Follow(self._number, self._received)", "Follow(self._number, 0)")],
-        "entries ",
+        "log entries ",
     ),
     "a second answer": Case(
         [("Requests._committed", "self._proposals.pop(number, None)",
           "self._proposals.get(number)")],
-        "proposal ",
+        "append request ",
     ),
 }  # fmt: skip
 
@@ -197,7 +197,7 @@ def test_a_trim_beyond_what_is_committed_is_one(monkeypatch: pytest.MonkeyPatch)
 
     async def scenario(logs: Logs, store: Store) -> None:
         await grown(store, 21)
-        with pytest.raises(Broken, match="is trimmed, and 5 is the last committed one"):
+        with pytest.raises(Broken, match="from the log; the last committed record is 5"):
             await store.trim(12, 5)
 
     with_a_store(0, scenario, monkeypatch)

@@ -28,14 +28,14 @@ def commits_late(tracker: Tracker) -> Any:
     ("part", "method", "broken", "sentence"),
     [
         (lambda node: node.shard.tracker, "position", lambda tracker: lambda keys: 0,
-         "a reply that shows a of entry"),
+         "a reply would expose an uncommitted write to a (log entry"),
         (lambda node: node.shard.tracker, "commit", commits_late,
-         "nothing is under way, and 1 changes wait for the log"),
+         "1 changes are waiting for a commit, but no append to the log is in flight"),
         (lambda node: node.shard.lease, "_prolong",
-         lambda lease: lambda end: lease._prolong_right(end + 10**9), "and was asked for until"),
+         lambda lease: lambda end: lease._prolong_right(end + 10**9), "was requested only until"),
         (lambda node: node.shard.appends, "_committed",
          lambda appends: lambda n: [appends._committed_right(each) for each in (n, n - 1)],
-         "entries were committed, and now"),
+         "the number of committed entries decreased from"),
     ],
     ids=["reply", "tracker", "lease", "commit"],
 )  # fmt: skip

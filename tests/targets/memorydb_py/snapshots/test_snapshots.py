@@ -395,7 +395,9 @@ def test_an_engine_that_can_not_be_stored_ends_the_snapshotter(
         shards.start_snapshotter(every=1)
         await asyncio.sleep(1)
         assert shards.exits == [("snapshotter", 1)]
-        assert any("snapshots: this engine can't be stored" in line for line in shards.lines)
+        assert any(
+            "snapshots: this storage engine does not support" in line for line in shards.lines
+        )
 
     monkeypatch.setattr(Parts, "engine", lambda self, host: Volatile())
     Shards(69, nodes=1, objects=MemoryStore()).run(scenario)

@@ -428,7 +428,7 @@ def test_a_node_without_snapshots_exits_if_the_log_was_trimmed() -> None:
         shards.start_node(name)
         await asyncio.sleep(1)
         assert [who for who, code in shards.exits if code] == [name]
-        assert any("give --snapshots" in line for line in shards.lines)
+        assert any("pass --snapshots" in line for line in shards.lines)
         shards.objects = objects
         shards.start_node(name)
         assert len(set((await digests(shards)).values())) == 1

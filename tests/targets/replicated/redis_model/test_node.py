@@ -521,7 +521,7 @@ def test_an_invalid_replication_stream_ends_the_replica() -> None:
 
     n.play(scenario)
     assert exits == [("n2", 1)]
-    assert any("can't be applied: WRONGTYPE" in line for line in n.logs)
+    assert any("replication stream: WRONGTYPE" in line for line in n.logs)
 
 
 def test_the_backlog_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

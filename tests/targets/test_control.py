@@ -1,0 +1,63 @@
+"""The control path's errors say why a node is not ready."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+import pytest
+
+from harness.clients import Credentials
+from harness.errors import EnvironmentFailed
+from harness.host import Address
+from targets.control import ControlPath
+from targets.engine.resp import RequestParser, encode
+
+
+class OneServer:
+    """An environment whose only node is always running."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+
+    def control_address(self, node: str) -> Address:
+        return self._address
+
+    def now(self) -> int:
+        return time.monotonic_ns()
+
+    async def state(self, node: str) -> str:
+        return "running"
+
+
+async def wait_for(replies: dict[bytes, bytes]) -> None:
+    """Wait for a server that has fixed replies to some commands, and echoes the others."""
+
+    class Server(asyncio.Protocol):
+        def connection_made(self, transport: Any) -> None:
+            self.transport, self.parser = transport, RequestParser()
+
+        def data_received(self, data: bytes) -> None:
+            for command in self.parser.feed(data):
+                self.transport.write(replies.get(command[0]) or encode(command[-1]))
+
+    async with await asyncio.get_running_loop().create_server(Server, "127.0.0.1", 0) as server:
+        env: Any = OneServer(server.sockets[0].getsockname())
+        control = ControlPath(env, Credentials())
+        await control.wait("n1", control.answers, "is not ready", 0)
+
+
+@pytest.mark.parametrize(
+    ("replies", "reason"),
+    [
+        ({b"PING": b"+PONG\r\n"}, "PING .*'PONG', expected 'harness "),
+        ({b"ROLE": b"-ERR unknown command\r\n"}, "ROLE: unknown command"),
+        ({b"ROLE": b":7\r\n"}, "ROLE .*7, expected "),
+    ],
+)
+def test_a_timeout_includes_the_last_error(replies: dict[bytes, bytes], reason: str) -> None:
+    with pytest.raises(
+        EnvironmentFailed, match=f"n1 is not ready after 0 s; last error: .*{reason}"
+    ):
+        asyncio.run(wait_for(replies))
