@@ -269,7 +269,7 @@ def test_a_replay_with_changed_code_says_so(tmp_path: Path, capsys) -> None:
     capsys.readouterr()
     assert run_command(["replay", str(run)]) == 1
     out = capsys.readouterr().out
-    assert "note: the version of code changed from of another day to" in out
+    assert "note: code was of another day in the original run, but is" in out
     assert "note: two replays match each other but differ from the original run" in out
 
 

@@ -133,7 +133,7 @@ def _other_versions(record: RunRecord, again: Run) -> Iterator[str]:
     now = again.read_record().versions
     for name, version in record.versions.items():
         if now.get(name) != version:
-            yield f"the version of {name} changed from {version} to {now.get(name)}"
+            yield f"{name} was {version} in the original run, but is {now.get(name)} in this replay"
 
 
 def _main(run: str, into: str) -> None:
