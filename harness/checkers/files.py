@@ -81,7 +81,10 @@ def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
     relevant = [its for its in layout.alternatives if its.affects_valid or not verdict.valid]
     reason = layout.unproven if verdict.valid is False else None
     if verdict.valid and layout.unchecked:
-        reason = f"no violation, but these are not checked: {', '.join(layout.unchecked)}"
+        reason = (
+            "no violation was found, but parts of the history were not checked: "
+            f"{', '.join(layout.unchecked)}"
+        )
     for tried, alternative in enumerate(relevant):
         if reason is None and (
             tried >= MAX_ALTERNATIVES or _differs(subject, judge, alternative, verdict)
@@ -118,7 +121,11 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
         count = subject.operations(verdict)
         verdict = _without_observations(subject, verdict) or verdict
     except (Spent, MemoryError) as e:
-        spent = f"budget of {e} spent" if isinstance(e, Spent) else "too little memory"
+        spent = (
+            f"the checker exceeded its {e} budget"
+            if isinstance(e, Spent)
+            else "the checker ran out of memory"
+        )
         verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
         recorded = Recorded(History())  # it is not read again for a report
     except HistoryError as e:
@@ -131,8 +138,12 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
             return _checked(subject, judge)
         found = misfit(subject, how.model)
         why = e if found is None else found.why
-        hint = "; to rename it, pass --operation WORD=OPERATION" if " supports " in str(why) else ""
-        raise UsageError(f"{file}: not valid for model {how.model}: {why}{hint}") from e
+        hint = (
+            "; to map an operation name to a supported one, pass --operation WORD=OPERATION"
+            if " supports " in str(why)
+            else ""
+        )
+        raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e
     return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
 
 
@@ -148,7 +159,7 @@ def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
         # Jepsen's and elle-cli's counter checkers accept such a history, and so did our releases.
         subject.warnings.append(f"{subject.file}: the counter is never read, so nothing is tested")
         return None
-    why = "not decided: no read observed a value"
+    why = "not decided: no read returned a value, so there is nothing to check"
     if reads and not subject.how.nil_is_a_value:
         why += "; pass --nil-is-a-value if the reads really returned nil"
     return Verdict(valid=UNKNOWN, why=why)
@@ -173,8 +184,8 @@ def _unused_keys(subject: Subject) -> list[str]:
         keys = [freeze(split(p.invoke, p.value)[0]) for p in subject.pairs if p.value is not None]
     else:
         raise UsageError(
-            f"{subject.file}: --initial-per-key: the history has no keys; pass --initial, or "
-            "--independent if its values are [key, value]"
+            f"{subject.file}: --initial-per-key requires a history with keys; pass --initial "
+            "instead, or add --independent if the values are [key, value] pairs"
         )
     return initial_values.unused_keys_warnings(subject.initial, keys)
 
@@ -202,9 +213,9 @@ def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
     timeless = [*(name for name, level in LEVELS.items() if not level.timed), *consistency.MODELS]
     if not subject.form.timed and model not in timeless:
         raise UsageError(
-            f"{subject.file}: the file has no real-time order, which needs either the fields start "
-            f"and end, or a type that marks invocations: --model must be one of "
-            f"{', '.join(dict.fromkeys(timeless))}"
+            f"{subject.file}: model {model} needs the real-time order of operations, which the "
+            "file does not record; add start and end fields or a type field that marks "
+            f"invocations, or set --model to one of {', '.join(dict.fromkeys(timeless))}"
         )
     if model in convergence.MODELS:
         pairs = subject.recorded.primary_pairs if subject.ours else subject.pairs
@@ -228,7 +239,10 @@ def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
         if level in LEVELS:
             found = levels_of(subject, repeated).verdict(level)
             if model in consistency.MODELS:
-                found.why += f"; judged as the isolation level {level}, as these are transactions"
+                found.why += (
+                    f"; checked as the isolation level {level}, because the operations are "
+                    "transactions"
+                )
             return found
     if model in consistency.MODELS:
         recorded, keyed = subject.recorded, subject.keyed
@@ -245,7 +259,7 @@ def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
         found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
     else:
         found = Levels(subject.transactions(), initial, timed=timed).verdict(model)
-    found.why += "; each operation was taken as a transaction"
+    found.why += "; each operation was treated as a transaction"
     return found
 
 
@@ -326,7 +340,11 @@ def misfit(subject: Subject, model: str, most: int | None = None) -> Misfit | No
     try:
         made = named.model(model, subject.initial)
     except UNFIT as e:
-        return Misfit(-1, f"--initial {told(freeze(subject.how.initial))} does not fit: {e}")
+        return Misfit(
+            -1,
+            f"--initial {told(freeze(subject.how.initial))} is not a valid initial value for this "
+            f"model: {e}",
+        )
     return first_misfit(subject.pairs[:most], made, keyed=subject.keyed, thorough=most is None)
 
 
@@ -336,5 +354,5 @@ def explanation_lines(verdict: Verdict) -> list[str]:
     if witness is None:
         return []
     prefixes = [f"longest linearizable prefix: {order.words}" for order in witness.orders]
-    fewer = [] if witness.minimal else ["fewer operations may suffice"]
+    fewer = [] if witness.minimal else ["this counterexample may not be minimal"]
     return [*witness.words, *fewer, *prefixes]

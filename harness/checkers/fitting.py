@@ -73,7 +73,10 @@ class _Fitting:
             of_transactions = subject.of_transactions
             _ = of_transactions or subject.keyed  # or an error
         if not any(p.type == "ok" for p in pairs):
-            return Verdict(valid=UNKNOWN, why="no operation completed")
+            return Verdict(
+                valid=UNKNOWN,
+                why="no operation completed successfully, so there is nothing to check",
+            )
         if of_transactions:
             found = self._levels()
             holds = _strongest(found, levels.implied)
@@ -85,7 +88,8 @@ class _Fitting:
         if not found:
             used = ", ".join(dict.fromkeys(p.invoke.f for p in pairs))
             raise UsageError(
-                f"{subject.file}: no model has these operations: {used}{_closest(subject)}"
+                f"{subject.file}: no model supports this combination of operations: "
+                f"{used}{_closest(subject)}"
             )
         verdict = _summary(found, holds, len(pairs))
         verdict.why += initial_hint(subject, *next(iter(found.items())))
@@ -206,7 +210,7 @@ class _Fitting:
             with limited(seconds, self._subject.bytes) as meter:
                 return check_model(self._subject, model, meter) if judge is None else judge(model)
         except Spent as e:
-            return _undecided(f"budget of {e} spent")
+            return _undecided(f"the checker exceeded its {e} budget")
 
 
 def _named(subject: Subject) -> list[str]:
@@ -231,7 +235,7 @@ def _closest(subject: Subject) -> str:
     if not refused:
         return ""
     found, name = max(refused)
-    return f"; the closest is {name}, which refuses {found.why}"
+    return f"; the closest model is {name}, which rejects {found.why}"
 
 
 def _best_first(found: Verdicts) -> Verdicts:
@@ -257,10 +261,14 @@ def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
         "models": {name: {"valid": its.valid, "why": its.why} for name, its in found.items()},
     }
     open_ = [name for name, its in found.items() if its.valid == UNKNOWN]
-    told = "none is known to hold" if open_ else "none holds"
+    told = "none of them is known to hold" if open_ else "none of them holds"
     if holds:
-        told = f"the strongest {'known to' if open_ else 'that'} hold: {', '.join(holds)}"
-    why = f"{'1 model fits' if len(found) == 1 else f'{len(found)} models fit'}; {told}"
+        verb = "is known to satisfy" if open_ else "satisfies"
+        told = f"the strongest that it {verb}: {', '.join(holds)}"
+    why = (
+        f"{'1 model applies' if len(found) == 1 else f'{len(found)} models apply'} to this "
+        f"history; {told}"
+    )
     if open_:
         why += f"; not decided: {', '.join(open_)}"
     if first.valid is not True:

@@ -16,8 +16,8 @@ from harness.history.compressed import content
 from harness.models.initial import PerKey, initial_of, key_name
 
 LISTED_MAX: Final = 5  # keys that a warning names
-ONE_VALUE: Final = "; if objects begin with the unwritten value, give it as --initial"
-PER_KEY: Final = "; if keys begin with different values, pass them as --initial-per-key"
+ONE_VALUE: Final = "; if that value is the initial value, pass it as --initial"
+PER_KEY: Final = "; if keys have different initial values, pass them as --initial-per-key"
 
 
 def read_per_key(argument: str) -> dict[str, Any]:

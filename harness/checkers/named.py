@@ -27,7 +27,7 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
     given = {}
     if initial is not None and not takes_initial(name):
         option = "--initial-per-key" if isinstance(initial, PerKey) else "--initial"
-        raise UsageError(f"{option}: model {name} has no initial value that could be given")
+        raise UsageError(f"{option}: model {name} does not accept an initial value")
     if isinstance(initial, PerKey):
         if not issubclass(kind, Transactions):
             initial = initial.default if key is None else initial_of(initial, key)

@@ -42,9 +42,9 @@ SHOWN: Final = (
     ("snapshot-isolation", 0, True),
 )
 KEPT: Final = {
-    REALTIME: "each operation is at one moment between its call and its return",
-    PROCESS: "it keeps the order of each client, but not that of time",
-    0: "it keeps neither the order of time nor that of each client",
+    REALTIME: "each operation takes effect between its invocation and its completion",
+    PROCESS: "it preserves each client's order, but not real-time order",
+    0: "it preserves neither real-time order nor each client's order",
 }
 
 
@@ -149,13 +149,16 @@ def _found(its: Sequence[Taken], model: Model, kept: int, key: Hashable = None) 
     taken = [its[i] for i in found]
     order = Order(order=[one.call for one in taken], leaves=texts[-1], next=[], words="",
                   states=texts)  # fmt: skip
-    how = f"explains all answers: {KEPT[_keeps(taken)]}"
+    how = f"explains all replies: {KEPT[_keeps(taken)]}"
     if isinstance(model, Snapshots):
-        how = "explains all answers, if transactions read at one moment and write at a later one"
+        how = (
+            "explains all replies, if each transaction reads from a snapshot and commits its "
+            "writes later"
+        )
     where = "O" if key is None else f"key {key}: o"
     return Witness(
         operations=list(dict.fromkeys(one.call for one in its)), orders=[order], key=key,
-        sentence=f"{where}ne order {how}",
+        sentence=f"{where}ne order of the operations {how}",
     )  # fmt: skip
 
 

@@ -18,8 +18,8 @@ def bypassed_disks(recorded: Recorded) -> Iterator[str]:
         faults = listed(sorted({end.fault for end in ends}))
         reasons = list(dict.fromkeys(why for end in ends for why in end.effect["bypassed"]))
         yield (
-            f"{faults} could not undo unsynced writes, because it is not known what was synced "
-            f"({', '.join(reasons[:MAX_REASONS])})"
+            f"the fault {faults} could not discard unsynced writes, because the harness could not "
+            f"track which data was synced to disk ({', '.join(reasons[:MAX_REASONS])})"
         )
 
 
@@ -31,6 +31,6 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
         nodes = listed(sorted({end.effect["node"] for end in ends}))
         clocks = listed(sorted({end.effect["monotonic_clock"].partition(" @")[0] for end in ends}))
         yield (
-            f"{faults} reached only the wall clock of {nodes}: the server's monotonic clock is "
-            f"the CPU's counter ({clocks}), which kept true time"
+            f"{faults} affected only the wall clock of {nodes}: the server reads its monotonic "
+            f"clock directly from the CPU's counter ({clocks}), which clock faults cannot change"
         )

@@ -83,14 +83,16 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
     are counted by the claim `coverage` itself."""
     spec = record.spec
     for node in _given(found.nodes.unseen, record):
-        yield f"{node}, which --nodes names, was not looked at"
+        yield f"{node} is listed in --nodes, but was not tested"
     if found.effects and not any(found.effects.values()):
-        yield f"no {spec.workload} had an effect: " + ", ".join(found.effects)
+        yield f"no operation of the {spec.workload} workload had an effect: " + ", ".join(
+            found.effects
+        )
     failovers = found.failovers or []
     if spec.max_loss_s is not None and failovers and not any(f.at_risk for f in failovers):
         yield (
-            f"--max-loss: no acknowledged write was at risk in {len(failovers)} failovers: give a "
-            "higher --rate"
+            "--max-loss was not tested: no acknowledged write was at risk of being lost in any of "
+            f"the {len(failovers)} failovers; increase --rate"
         )
 
 
@@ -99,8 +101,8 @@ def hardly_tested(found: Scope, record: RunRecord) -> Iterator[str]:
     of few keys may leave out a shard."""
     for node in _given(found.nodes.asked, record):
         yield (
-            f"{node}, which --nodes names, was only asked for its role: in a cluster a longer "
-            "--time-limit may reach its slots"
+            f"{node} is listed in --nodes, but was only queried for its role; in a cluster, a "
+            "longer --time-limit may send operations to its slots"
         )
 
 

@@ -91,8 +91,8 @@ class Subject:
         if new_names:
             vocabulary.translate(history, new_names, keyed=keyed)
             self._was_translated = True
-            renamed = ", ".join(f"{old} is {new}" for old, new in sorted(new_names.items()))
-            self.known_layout.notes.append(f"{self.file}: operation names: {renamed}")
+            renamed = ", ".join(f"{old} as {new}" for old, new in sorted(new_names.items()))
+            self.known_layout.notes.append(f"{self.file}: interpreting the operation {renamed}")
         return history
 
     def _translations(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
@@ -224,8 +224,8 @@ class Subject:
         write = evidence.write_without_value(self.pairs, keyed=self._is_known_keyed)
         if write is not None:
             raise UsageError(
-                f"{self.file}: no {write.invoke.f} has a value: name the field of the values "
-                "`value`, or pass --field NAME=value"
+                f"{self.file}: no {write.invoke.f} operation has a value; rename the field that "
+                "holds the values to `value`, or pass --field NAME=value"
             )
 
     @property
@@ -319,8 +319,8 @@ class Subject:
         if given is None and self._may_be_keyed and (self.ours or bare or keyed_format):
             if not self.ours and not keyed_format:
                 raise UsageError(
-                    f"{self.file}: every value is a pair: add --independent if the pairs are "
-                    "[key, value], else --no-independent"
+                    f"{self.file}: every value is a pair, which is ambiguous; pass --independent "
+                    "if the pairs are [key, value], or --no-independent if they are plain values"
                 )
             return True
         return bool(given)

@@ -71,26 +71,29 @@ def _sessions(read: Callable[[Path], History]) -> Callable[[Path, Reading], Pars
 
 FORMATS: Final[Mapping[str, Format]] = {
     "jsonl": _format(
-        "the harness' own", ".jsonl", read_own, jepsen.json_source, dialect=Dialect(own=True)
+        "the native JSON Lines format of harness", ".jsonl", read_own, jepsen.json_source,
+        dialect=Dialect(own=True),
     ),
-    "edn": _format("Jepsen, EDN", ".edn", source=jepsen.edn_source, dialect=Dialect(edn=True)),
+    "edn": _format("Jepsen's EDN", ".edn", source=jepsen.edn_source, dialect=Dialect(edn=True)),
     "json": _format(
-        "Jepsen, elle-cli, Porcupine: JSON", ".json", source=jepsen.json_source, dialect=Dialect()
+        "the JSON format of Jepsen, elle-cli and Porcupine", ".json", source=jepsen.json_source,
+        dialect=Dialect(),
     ),
     "jepsen-log": _format("Jepsen's log", ".log", jepsen_logs.read_logged),
     "kv": _format(
-        "Porcupine's texts of a key-value store", ".txt", source=jepsen.edn_source, keyed=True
+        "Porcupine's text format for key-value histories", ".txt", source=jepsen.edn_source,
+        keyed=True,
     ),
     "jepsen-txt": _format("Jepsen's history.txt", ".txt", jepsen_logs.read_printed),
     "awdit": _format(
-        "AWDIT's texts of transactions in sessions", ".txt", _sessions(transactions.read_awdit),
-        timed=False,
+        "AWDIT's text format for transactions grouped by session", ".txt",
+        _sessions(transactions.read_awdit), timed=False,
     ),
     "plume": _format(
-        "texts of transactions as Plume, IsoVista and PolySI have them", ".txt",
+        "the text format for transactions that Plume, IsoVista and PolySI use", ".txt",
         _sessions(transactions.read_plume), timed=False, dialect=Dialect(sessions=True),
     ),
-    "csv": _format("tables with a header", ".csv", source=tables.table_source),
+    "csv": _format("CSV and similar tables with a header row", ".csv", source=tables.table_source),
 }  # fmt: skip
 
 
@@ -102,17 +105,22 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: Reading) -> 
     try:
         if len(paths) == 1 and form.parse is not None and not (how.options and form.source):
             if how.options.fields or how.options.outcomes:
-                raise HistoryError(f"{path}: the format has no named fields to map")
+                raise HistoryError(
+                    f"{path}: this format has no named fields, so --field and --outcome do not "
+                    "apply"
+                )
             return form.parse(path, how)
         sources = []
         for path, form in zip(paths, forms, strict=True):
             if form.source is None:
-                raise HistoryError(f"{path}: --merge needs a table, JSON or EDN, with times")
+                raise HistoryError(
+                    f"{path}: --merge supports only CSV, JSON and EDN files with timestamps"
+                )
             sources.append(form.source(path, how.options))
         is_own = form.parse is read_own and not is_foreign(head(path))
         return read_records(sources, how._replace(nil_is_a_value=True) if is_own else how)
     except RecursionError:
-        raise HistoryError(f"can't read {path}: values are nested too deeply") from None
+        raise HistoryError(f"cannot read {path}: values are nested too deeply") from None
 
 
 # How texts of each format begin, for files whose suffix does not tell it.
@@ -177,12 +185,13 @@ def _name_of(path: Path, text: str) -> str:
         return names[0]  # whose reader says what is wrong
     if names:
         raise UsageError(
-            f"{path}: the text begins like no history: give --format, one of {', '.join(names)}"
+            f"{path}: cannot detect the history format from the start of the file; pass --format "
+            f"with one of {', '.join(names)}"
         )
     if not path.exists():
-        raise UsageError(f"can't read {path}: No such file or directory")
+        raise UsageError(f"cannot read {path}: No such file or directory")
     suffixes = ", ".join(f"{f.suffix} ({n})" for n, f in FORMATS.items())
-    raise UsageError(f"{path}: unknown suffix: give --format, or one of {suffixes}")
+    raise UsageError(f"{path}: unknown file extension; pass --format, or use one of {suffixes}")
 
 
 def _lacks_invocations(text: str) -> bool:

@@ -75,7 +75,7 @@ class Assembly:
             if process in self._open:
                 raise HistoryError(
                     f"{self._place(line)}: process {process} invokes {f or 'txn'} while its "
-                    f"operation of line {self._open[process][0]} is still open"
+                    f"operation from line {self._open[process][0]} is still in flight"
                 )
             self._open[process] = line, len(self._ops)
             if f in WRITING and self._without_key(value) is None:
@@ -158,7 +158,10 @@ class Assembly:
             final_reads=frozenset(op.index for op in self._final.values()),
         )
         for line in list(self._without_value.values())[:1]:
-            layout.unproven = f"{self._place(line)}: a write that may have happened has no value"
+            layout.unproven = (
+                f"{self._place(line)}: a write with unknown outcome has no value, so it could "
+                "explain any read"
+            )
         return Parsed(history, layout)
 
     def _place(self, line: Line) -> str:
@@ -187,11 +190,14 @@ class Assembly:
         found = answer(asked.f, asked.value, value, keyed=self._keyed)
         if found.wrong is not None:
             raise HistoryError(
-                f"{self._place(line)}: process {asked.process} got an answer to something else "
-                f"than it asked: {found.wrong}"
+                f"{self._place(line)}: the completion of process {asked.process} does not match "
+                f"its invocation: it has {found.wrong}"
             )
         if found.differs is not None:
-            self.warn(line, f"{asked.f} was answered with {found.differs}, which counts")
+            self.warn(
+                line,
+                f"{asked.f} completed with {found.differs}; the value of the completion is used",
+            )
         return found.value
 
     def _drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
@@ -208,8 +214,8 @@ class Assembly:
             key, elements = value[:1], value[1]
         if kind == "info" or type(elements) is not list:
             raise HistoryError(
-                f"{self._place(line)}: a drain needs the list of elements that it took: without it "
-                "nobody knows what is left in the queue"
+                f"{self._place(line)}: a drain operation must return the list of elements that it "
+                "removed; otherwise the remaining contents of the queue are unknown"
             )
         alone = at == len(self._ops) - 1
         for i, element in enumerate(elements):
@@ -232,7 +238,7 @@ class Assembly:
 def nil_reads_note(path: Path, count: int) -> list[str]:
     """Return a note that counts the ignored reads of nil; nothing if there are none."""
     reads = "1 read of nil is" if count == 1 else f"{count} reads of nil are"
-    advice = "pass --nil-is-a-value if nil means that there was no value"
+    advice = "pass --nil-is-a-value if nil means that the key had no value"
     return [f"{path}: {reads} ignored, as in Knossos; {advice}"] if count else []
 
 

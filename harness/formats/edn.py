@@ -96,10 +96,12 @@ class _Reader:
             if token.lastgroup == "discard":
                 self._form()
             elif token.lastgroup == "close":
-                raise self._error(token.start(), f"{token.group()} where a value was expected")
+                raise self._error(
+                    token.start(), f"found {token.group()} where a value was expected"
+                )
             else:
                 return self._value(token)
-        raise self._error(self._at, "the text ends where a value was expected")
+        raise self._error(self._at, "unexpected end of input where a value was expected")
 
     def _value(self, token: re.Match[str]) -> Any:
         text = token.group()
@@ -131,7 +133,7 @@ class _Reader:
         items = []
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._error(start, f"nested more than {DEPTH_MAX} deep")
+            raise self._error(start, f"values are nested more than {DEPTH_MAX} levels deep")
         while (token := self._next()) is not None:
             if token.lastgroup == "discard":
                 self._form()
@@ -139,7 +141,7 @@ class _Reader:
                 items.append(self._value(token))
             elif token.group() != _CLOSING[opening]:
                 raise self._error(
-                    token.start(), f"{token.group()} where {_CLOSING[opening]} was expected"
+                    token.start(), f"found {token.group()} where {_CLOSING[opening]} was expected"
                 )
             else:
                 self._depth -= 1
@@ -150,7 +152,7 @@ class _Reader:
 
     def _map(self, items: list[Any], end: int) -> dict[Any, Any]:
         if len(items) % 2:
-            raise self._error(end, "a map with a key that has no value")
+            raise self._error(end, "a map has a key without a value")
         return {_as_key(k): v for k, v in zip(items[::2], items[1::2], strict=True)}
 
     def _atom(self, text: str, start: int) -> Any:
@@ -168,7 +170,7 @@ class _Reader:
         while self._at < size:
             token = _TOKEN.match(text, self._at)
             if token is None:
-                raise self._error(self._at, f"can't read {text[self._at : self._at + 20]!r}")
+                raise self._error(self._at, f"cannot parse {text[self._at : self._at + 20]!r}")
             self._at = token.end()
             if token.lastgroup is not None:
                 return token

@@ -29,10 +29,12 @@ def translate(source: Source) -> None:
         try:
             found += [(line, each) for each in translator.records(record)]
         except (LookupError, TypeError, AttributeError, ValueError) as e:
-            raise HistoryError(f"{source.path}:{line}: not an operation of etcd: {e!r}") from e
+            raise HistoryError(f"{source.path}:{line}: not a valid etcd operation: {e!r}") from e
     source.lines = [line for line, _ in found]
     source.records = [record for _, record in found]
-    source.notes.append("etcd's requests are read as transactions; revisions are not checked")
+    source.notes.append(
+        "etcd requests are interpreted as transactions; their revision numbers are not checked"
+    )
     source.unchecked = sorted(translator.unchecked)
     if "leases" in translator.unchecked:  # a key may vanish with its lease, at any time
         for record in source.records:

@@ -34,25 +34,29 @@ def add_events(assembly: Assembly, files: Sequence[Sequence[Row]], *, independen
     """Add the events of one or more files. `independent`: the values contain their keys."""
     events, without_time = _read(assembly, files)
     if without_time is not None and len(files) > 1:
-        raise without_time.wrong("--merge needs a time for every event")
+        raise without_time.wrong("--merge requires a timestamp on every event")
     if all(a.time <= b.time for a, b in pairwise(events)) and len(files) == 1:
         _add(assembly, events, independent)
         return
     ordered = sorted(events, key=attrgetter("time"))
     invoked = files[0][0].fields.timed
     if len(files) == 1 and without_time is not None:
-        why = "this event has no time, so the line order is used instead of the timestamps"
+        why = "this event has no timestamp, so all events are ordered by line instead of by time"
         assembly.warn(without_time.line, why)
         ordered = events
     elif len(files) == 1 and invoked and not _alternates(ordered) and _alternates(events):
         assembly.warn(
             _first_going_back(events).line,
-            "the timestamps of a process go back, so the line order is used instead of them",
+            "the timestamps of a process go backwards, so events are ordered by line instead of by "
+            "time",
         )
         ordered = events
     elif invoked and _has_ambiguous_ties(ordered):
         if len(files) == 1:
-            assembly.note(f"{SORTED}; events of different processes at one time are concurrent")
+            assembly.note(
+                f"{SORTED}; events of different processes with equal timestamps are treated as "
+                "concurrent"
+            )
         add_in_order(assembly, _intervals(ordered, independent))
         return
     elif len(files) == 1:
@@ -70,7 +74,7 @@ def _read(assembly: Assembly, files: Sequence[Sequence[Row]]) -> tuple[list[_Eve
         timed = [(time or 0, row) for time, row in zip(times, rows, strict=True)]
         if None not in times and is_newest_first([time for time, _ in timed]):
             timed.reverse()
-            assembly.note("the newest event is first, so the lines are sorted by time")
+            assembly.note("the file lists the newest event first, so its lines are sorted by time")
         last = float("inf")
         for time, row in timed:
             run += time < last
@@ -91,7 +95,9 @@ def _time(assembly: Assembly, row: Row) -> float | None:
         if row.fields.source.is_table:
             raise
     # Jepsen's formats need no times. A malformed time therefore is not an error there.
-    assembly.warn(row.line, f"{row.value('time')!r} is not a time: the order of lines counts")
+    assembly.warn(
+        row.line, f"{row.value('time')!r} is not a valid timestamp, so events are ordered by line"
+    )
     return None
 
 
@@ -177,7 +183,10 @@ def _intervals(events: Sequence[_Event], independent: bool) -> list[Interval]:
         op = pending.pop(process, None)
         if event.kind == "invoke":
             if op is not None:
-                raise row.wrong(f"process {process} has another operation open")
+                raise row.wrong(
+                    f"process {process} invokes an operation while its previous operation is still "
+                    "in flight"
+                )
             pending[process] = Interval(row.line, process, f or "txn", value, value, event.time,
                                         event.time, "info", final=row.is_final)  # fmt: skip
         elif op is None or f not in (None, op.f):

@@ -160,9 +160,9 @@ class FieldMap:
                 raise self._missing(role)
         if self.has_events and "transaction" in roles:
             raise HistoryError(
-                f"{self.source.path}: a row can't be both an event and a step of a transaction: "
-                f"use the columns start and end instead of {roles['type'][0]}, or pass "
-                f"--field {roles['transaction'][0]}={IGNORE}"
+                f"{self.source.path}: a row cannot be both an event (invocation or completion) and "
+                f"a transaction step; use start and end columns instead of {roles['type'][0]}, or "
+                f"pass --field {roles['transaction'][0]}={IGNORE}"
             )
 
     # --- contents
@@ -358,8 +358,8 @@ class FieldMap:
         what = "table has no column" if self.source.is_table else "file has no field"
         ignored = f"; ignored: {', '.join(self.ignored)}" if self.ignored else ""
         return HistoryError(
-            f"{self.source.path}: the {what} {shown_role(role)}: name it one of "
-            f"{', '.join(ROLES[role][:5])}, or pass --field NAME={shown_role(role)}{ignored}"
+            f"{self.source.path}: the {what} for the role {shown_role(role)}; use one of the "
+            f"names {', '.join(ROLES[role][:5])}, or pass --field NAME={shown_role(role)}{ignored}"
         )
 
 

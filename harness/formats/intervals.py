@@ -60,8 +60,8 @@ def add_in_order(assembly: Assembly, found: Sequence[Interval]) -> None:
                 if any(end > op.start for end in busy.values()):
                     assembly.warn(
                         op.line,
-                        f"process {op.process} has another operation open: both are judged as if "
-                        "different processes had them",
+                        f"process {op.process} has two overlapping operations; they are checked as "
+                        "if they came from different processes",
                     )
                 busy[lane] = op.end
             process = f"{op.process}/{lane}" if lane else op.process

@@ -75,7 +75,7 @@ def _edn_forms(path: Path, data: bytes) -> list[tuple[int, Any]]:
     try:
         return list(edn.read(with_line_ends(decoded(path, data))))
     except edn.EdnError as e:
-        raise HistoryError(f"{path}:{e.line}: not EDN: {e}") from e
+        raise HistoryError(f"{path}:{e.line}: invalid EDN: {e}") from e
 
 
 def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
@@ -88,7 +88,7 @@ def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
                 values.append((number, _json.decode(line)))
         except ValueError as e:
             if values:
-                raise HistoryError(f"{path}:{number}: not JSON: {e}") from e
+                raise HistoryError(f"{path}:{number}: invalid JSON: {e}") from e
             break
     else:
         return values
@@ -98,7 +98,7 @@ def _json_values(path: Path, text: str) -> list[tuple[int, Any]]:
         offset = re.search(r"\(byte (\d+)\)", str(e))
         number = 1 + text.encode().count(b"\n", 0, int(offset[1])) if offset else 0
         place = f"{path}:{number}" if number else path
-        raise HistoryError(f"{place}: not JSON: {e}") from e
+        raise HistoryError(f"{place}: invalid JSON: {e}") from e
 
 
 def _source(

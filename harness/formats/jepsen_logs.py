@@ -37,8 +37,8 @@ def read_printed(path: Path, how: Reading) -> Parsed:
             error_goes_on = _add(path, assembly, number, match, how)
         elif not error_goes_on:
             raise HistoryError(
-                f"{path}:{number}: expected an operation as Jepsen prints it: "
-                "PROCESS :TYPE :F VALUE, with tabs between"
+                f"{path}:{number}: expected an operation in the format of Jepsen's history.txt: "
+                "PROCESS :TYPE :F VALUE, separated by tabs"
             )
     return _finished(assembly)
 
@@ -59,8 +59,8 @@ def read_logged(path: Path, how: Reading) -> Parsed:
         _add(path, assembly, number, match, how)
     if not found and any_line:
         raise HistoryError(
-            f"{path}: expected lines like 'INFO jepsen.util - 3 :invoke :read nil', as Jepsen logs "
-            "operations"
+            f"{path}: no operations found; expected Jepsen log lines such as 'INFO jepsen.util - 3 "
+            ":invoke :read nil'"
         )
     return _finished(assembly or _assembly(path, how))
 
@@ -98,7 +98,7 @@ def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | Non
         forms = edn.read(text if len(parts) == 1 else parts[0])
         value = next((form for _, form in forms), None)
     except edn.EdnError as e:
-        raise HistoryError(f"{path}:{number}: {text!r} is not a value: {e}") from e
+        raise HistoryError(f"{path}:{number}: {text!r} is not a valid EDN value: {e}") from e
     if len(parts) == 2:
         return value, parts[1]
     try:

@@ -25,12 +25,17 @@ def unwrap(source: Source, document: Any) -> list[tuple[int, Any]]:
         if not lists or "process" in roles:
             return []
         others = ", ".join(str(name) for name in document if name != lists[0])
-        source.notes.append(f"the history is in {lists[0]}; ignored beside it: {others or 'none'}")
+        source.notes.append(
+            f"the history is read from the field {lists[0]}; other top-level fields ignored: "
+            f"{others or 'none'}"
+        )
         document = document[lists[0]]
     if type(document) is not list:
         return []
     if document and all(type(each) is list for each in document) and _holds_records(document):
-        source.notes.append("each inner list is one session")
+        source.notes.append(
+            "each inner list is interpreted as the operations of one client session"
+        )
         document = [
             {"session": number, **record} if type(record) is dict else record
             for number, session in enumerate(document)
@@ -62,7 +67,9 @@ def flatten(source: Source, options: FieldOptions) -> None:
     if found.keys() >= _PORCUPINE_FIELDS and all(map(_has_porcupine_number, source.records)):
         source.operations = _PORCUPINE_OPERATIONS
         if not options.operations:
-            source.notes.append("operations 0, 1 and 2 are get, put and append, as in Porcupine")
+            source.notes.append(
+                "operation codes 0, 1 and 2 are interpreted as get, put and append, as in Porcupine"
+            )
 
 
 def _holds_fields(source: Source, name: Any) -> bool:

@@ -41,4 +41,4 @@ def brief(text: str) -> str:
 
 
 def _too_long(text: str) -> str:
-    return f"{brief(text)} has {len(text)} digits; numbers may have {DIGITS_MAX}"
+    return f"the number {brief(text)} has {len(text)} digits, but the limit is {DIGITS_MAX}"

@@ -53,7 +53,7 @@ def _operation(row: Row) -> Interval:
     asked = row.argument()
     f = row.f or ("txn" if "steps" in row.fields.roles or is_transaction(asked) else None)
     if f is None:
-        raise row.wrong("the row has no operation, such as read or write")
+        raise row.wrong("the row has no operation name, such as read or write")
     value = row.final_value(f)
     if f in READS and (f != "get" or type(asked) is not list):  # a hash's get names its field
         asked = None
@@ -74,12 +74,14 @@ def _times(row: Row) -> tuple[float, float | None]:
         return 0, 0
     start, end = row.time("start"), row.time("end")
     if start is None:
-        raise row.wrong("the operation has no start")
+        raise row.wrong("the operation has no start time")
     if "duration" in row.fields.roles and end is None:
         units = row.fields.units
         if (row.is_date("start") or "start" in units) != ("duration" in units):
             name = row.fields.roles["start" if "duration" in units else "duration"][0]
-            raise row.wrong(f"{name} has no unit: end its name with _s, _ms, _us or _ns")
+            raise row.wrong(
+                f"the time field {name} has no unit; add _s, _ms, _us or _ns to its name"
+            )
         duration = row.time("duration")
         end = None if duration is None else start + duration
     if end is not None and end < start:

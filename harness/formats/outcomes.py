@@ -30,18 +30,22 @@ def unclear_outcomes(assembly: Assembly, rows: Sequence[Row]) -> list[Alternativ
         elif word_of(row.f) in ("add", "append", "push") and not row.is_export:
             unchecked = unchecked or (row if row.value("result") is not None else None)
     if unchecked is not None:
-        why = "is not checked: to check it, give [argument, result] as the value of the completion"
+        why = (
+            "is not checked; to check it, record [argument, result] as the value of the completion"
+        )
         assembly.warn(unchecked.line, f"the result of {unchecked.f} {why}")
     for name, word in list(unclear)[:3]:
-        assembly.note(f"operations whose {name} is {word!r} are treated as indeterminate")
+        assembly.note(
+            f"operations whose {name} is {word!r} are treated as having an unknown outcome"
+        )
     of_updates = [found for found, is_update in unclear.items() if is_update]
     if not of_updates:
         return []
     name, word = of_updates[0]
     reason = (
-        f"{name} is {word!r}, which does not say whether the operation took effect: pass "
-        f"--outcome {quote(f'{word}=fail')} if it never does, or --outcome "
-        f"{quote(f'{word}=info')} if it may"
+        f"{name} is {word!r}, which does not indicate whether the operation took effect; pass "
+        f"--outcome {quote(f'{word}=fail')} if such operations never take effect, or --outcome "
+        f"{quote(f'{word}=info')} if they may"
     )
     outcomes = tuple((word, "fail") for _, word in of_updates)
     return [Alternative(FieldOptions(outcomes=outcomes), reason)]
@@ -52,11 +56,13 @@ def _report_errors_and_empty_statuses(assembly: Assembly, rows: Sequence[Row]) -
     failed = [row for row in rows if "error" in roles and row.error and row.outcome == "info"]
     if failed:
         assembly.note(
-            f"{len(failed)} of {len(rows)} rows are indeterminate because of {roles['error'][0]}, "
-            f"such as {failed[0].error!r}"
+            f"{len(failed)} of {len(rows)} rows are treated as having an unknown outcome because "
+            f"their {roles['error'][0]} field is set, for example to {failed[0].error!r}"
         )
     if "status" in roles and "transaction" not in roles:
         ended = (row for row in rows if "end" not in roles or row.value("end") is not None)
         empty = next((row for row in ended if row.outcome is None), None)
         if empty is not None:
-            assembly.warn(empty.line, f"an empty {roles['status'][0]} is taken as ok")
+            assembly.warn(
+                empty.line, f"an empty {roles['status'][0]} field is treated as success (ok)"
+            )

@@ -96,7 +96,7 @@ def _assemble(maps: Sequence[FieldMap], how: Reading) -> Parsed:
     parsed = assembly.parsed()
     parsed.layout.alternatives += alternatives
     if merged:
-        clock = "by time, which assumes that all were recorded with one clock"
+        clock = "by timestamp, assuming that all were recorded with the same clock"
         parsed.layout.notes.append(
             f"merged {len(maps)} files {clock if first.timed else 'as separate sessions'}"
         )
@@ -137,8 +137,8 @@ def _check_same_units(files: Sequence[Sequence[Row]]) -> None:
     if len(by_unit) > 1:
         row, role = by_unit[False]
         raise row.wrong(
-            f"--merge: {row.fields.roles[role][0]} has no unit, unlike the times of "
-            f"{by_unit[True][0].fields.source.path}: end its name with _s, _ms, _us or _ns"
+            f"--merge: the time field {row.fields.roles[role][0]} has no unit, unlike the times in "
+            f"{by_unit[True][0].fields.source.path}; add _s, _ms, _us or _ns to its name"
         )
 
 

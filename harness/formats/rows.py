@@ -54,7 +54,9 @@ class Row:
         if given is None and self.fields.has_events and not self.fields.source.is_table:
             return 0  # Elle's default
         if given is None:
-            raise self.wrong("the row does not say which process, such as a client, had it")
+            raise self.wrong(
+                "the row does not identify the process (client) that performed the operation"
+            )
         process = process_of(str(given) if type(given) is Truth else given)
         if process is None and not self.fields.source.is_table:
             raise self.wrong(f"{given!r} is not a valid :process")
@@ -91,7 +93,11 @@ class Row:
         if kind in names.COMPLETIONS:
             return self.outcome or "ok"
         if kind != "ok":
-            other = f", not {kind!r}: pass --outcome {kind}=TYPE to map it" if kind else ""
+            other = (
+                f", not {kind!r}; pass --outcome {kind}=TYPE to map it to one of these types"
+                if kind
+                else ""
+            )
             raise self.wrong(f"expected an operation with :type invoke, ok, fail or info{other}")
         if "error" in self.fields.given and self.error:
             return "info"  # Jepsen's own :error does not overrule :type, but the user's field does
@@ -127,8 +133,8 @@ class Row:
             )
         if word and outcome in (None, "invoke"):
             raise self.wrong(
-                f"{word!r} is no status: write ok, fail or info, or pass --outcome {word}=ok, "
-                f"{word}=fail or {word}=info"
+                f"unknown status {word!r}; use ok, fail or info, or map it with --outcome "
+                f"{word}=ok, {word}=fail or {word}=info"
             )
         if outcome not in (None, "ok"):
             return outcome
@@ -180,8 +186,8 @@ class Row:
         number = time_of(given)
         if number is None:
             raise self.wrong(
-                f"{str(given)!r} is no time: write 2024-05-17 09:30:00.250, another date that "
-                "can only mean one day, or a number"
+                f"cannot parse {str(given)!r} as a time; use a number or an unambiguous date such "
+                "as 2024-05-17 09:30:00.250"
             )
         unit = self.fields.units.get(role)
         return number if unit is None or self.is_date(role) else round(number * unit)
@@ -193,7 +199,9 @@ class Row:
     def key(self) -> Any:
         key = self.value("key")
         if key is None:
-            raise self.wrong(f"the row has no key in {' or '.join(self.fields.roles['key'])}")
+            raise self.wrong(
+                f"the row has no key: the field {' or '.join(self.fields.roles['key'])} is empty"
+            )
         if type(key) is float and not key.is_integer() and self.fields.source.is_table:
             text = next(self.record[n] for n in self.fields.roles["key"] if self.record.get(n))
             return key if text.strip() == str(key) else text.strip()  # 1.10 is not the key 1.1
@@ -204,7 +212,7 @@ class Row:
         steps = self.value("steps")
         if steps is not None:
             if type(steps) is not list:
-                raise self.wrong(f"{steps!r} is not a list of steps")
+                raise self.wrong(f"{steps!r} is not a list of transaction steps")
             return [self._step(step) for step in steps]
         value = self.value("value")
         if "expected" in self.fields.roles and word_of(self.f) == "cas" and type(value) is not list:
@@ -233,18 +241,24 @@ class Row:
                 role = _STEP_FIELDS.get(name) or (known.role if known else None)
                 role = "f" if role == "type" else "value" if role == "result" else role
                 if role not in ("f", "key", "value") or roles.get(role) is not None:
-                    raise self.wrong(f"a step has the field {name}: expected op, key and value")
+                    raise self.wrong(
+                        f"a transaction step has the unexpected field {name}; expected op, key and "
+                        "value"
+                    )
                 roles[role] = value
             step = [roles.get(role) for role in ("f", "key", "value")]
         if type(step) is not list or len(step) != 3 or step[1] is None:
-            raise self.wrong(f"{step!r} is not a step: expected an operation, a key and a value")
+            raise self.wrong(
+                f"{step!r} is not a valid transaction step; expected an operation, a key and a "
+                "value"
+            )
         word = word_of(step[0])
         return [self.step_name(self.fields.operations.get(word, word)), *step[1:]]
 
     def step_name(self, word: str) -> str:
         if word not in names.STEPS and word != "select":
             raise self.wrong(
-                f"{word!r} is no step of a transaction: write r, w, append or delete, or map it "
-                f"with --operation {word}=w"
+                f"unknown transaction step {word!r}; use r, w, append or delete, or map it with an "
+                f"option such as --operation {word}=w"
             )
         return names.STEPS.get(word, word)

@@ -246,5 +246,5 @@ def _data(path: Path) -> tuple[Any, bool]:
         except OSError as e:
             if e.errno == errno.ENOMEM:
                 raise MemoryError from e
-            raise HistoryError(f"can't read {path}: {e.strerror or e}") from e
+            raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
     return content(path), False

@@ -74,8 +74,8 @@ def _mapping(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], .
 def _reason(fields: FieldMap, name: str, role: str) -> str:
     use = " ".join(f"--field {quote('='.join(pair))}" for pair in _mapping(fields, name, role))
     return (
-        f"the field {name} is ignored but looks like {_NOUNS[role]}: pass {use} to use it, or "
-        f"--field {quote(f'{name}={names.IGNORE}')}"
+        f"the field {name} is ignored but looks like {_NOUNS[role]}; pass {use} to use it, or "
+        f"--field {quote(f'{name}={names.IGNORE}')} to confirm that it is irrelevant"
     )
 
 

@@ -52,14 +52,14 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
             if "".join(texts[len(columns) :]).strip():
                 raise HistoryError(
                     f"{path}:{line}: the row has {len(texts)} cells, but the header has "
-                    f"{len(columns)}: quote a value that contains {header.delimiter!r}"
+                    f"{len(columns)}; put quotes around values that contain {header.delimiter!r}"
                 )
             record = dict(zip(columns, texts, strict=False))
             if not is_nemesis(record):
                 records.append(record)
                 lines.append(line)
     except csv.Error as e:
-        raise HistoryError(f"{path}:{reader.line_num}: not a table: {e}") from e
+        raise HistoryError(f"{path}:{reader.line_num}: invalid CSV: {e}") from e
     used = [
         column
         for column, name in zip(columns, header.names, strict=True)

@@ -28,7 +28,7 @@ def decoded(path: Path, data: bytes) -> str:
     try:
         return utf8.decoded(data)
     except ValueError as e:
-        raise HistoryError(f"can't read {path}: {e}") from e
+        raise HistoryError(f"cannot read {path}: {e}") from e
 
 
 def check_lines(path: Path, data: bytes | mmap.mmap) -> None:
@@ -44,8 +44,8 @@ def check_lines(path: Path, data: bytes | mmap.mmap) -> None:
             if (len(data) if end < 0 else end) - start > LINE_MAX:
                 number = 1 + data[:start].count(b"\n")
                 raise HistoryError(
-                    f"{path}:{number}: the line has more than "
-                    f"{LINE_MAX >> 20} MB: one operation is one line"
+                    f"{path}:{number}: the line is longer than the limit of {LINE_MAX >> 20} MB; "
+                    "put each operation on its own line"
                 )
 
 

@@ -40,7 +40,7 @@ def read_awdit(path: Path) -> History:
         found = True
         steps.append(list(match.groups()))
     if not found:
-        raise HistoryError(f"{path}: no transactions")
+        raise HistoryError(f"{path}: the file contains no transactions")
     return _history([(session, "ok", steps) for session, steps in [*done, (session, steps)]])
 
 
@@ -51,11 +51,14 @@ def read_plume(path: Path) -> History:
     for number, line in lines(path):
         match = _PLUME.match(line)
         if match is None:
-            raise HistoryError(f"{path}:{number}: expected 'r(KEY,VALUE,SESSION,TRANSACTION)' or w")
+            raise HistoryError(
+                f"{path}:{number}: expected 'r(KEY,VALUE,SESSION,TRANSACTION)' or "
+                "'w(KEY,VALUE,SESSION,TRANSACTION)'"
+            )
         what, key, value, session, transaction = (part.strip() for part in match.groups())
         done.setdefault((session, transaction), []).append([what, key, value])
     if not done:
-        raise HistoryError(f"{path}: no transactions")
+        raise HistoryError(f"{path}: the file contains no transactions")
     sessions: dict[str, int] = {}
     return _history(
         [

@@ -11,11 +11,12 @@ TRANSFERS = ("transfer", "transfer-script")
 
 
 class Bank:
-    """Accounts with `transfer` {from, to, amount}, which must not make a balance negative, and
-    `read` {account: balance} of all accounts, or [balance] of the accounts 0, 1 and so on. A
-    completed transfer may have the `balances` [from, to] after it, and the amount 0 if there was
-    too little. The first read determines the initial balances, unless they are given as `initial`.
-    Accounts are known by their text, as JSON has no other keys: 0 is "0".
+    """Bank accounts with transfers that must preserve the total balance. `transfer` {from, to,
+    amount} must not make a balance negative. `read` returns {account: balance} for all accounts, or
+    [balance] for the accounts 0, 1 and so on. A completed transfer may include the new `balances`
+    [from, to], and has the amount 0 if the funds were insufficient. The first read determines the
+    initial balances, unless they are set with `initial`. Account names are compared as strings,
+    because JSON keys are strings: 0 is the same as "0".
 
     A state is (True, all (account, balance)), or before any read (False, all (account, its change
     so far, the least that this has been, its first balance, or None if no transfer told it)).

@@ -15,8 +15,9 @@ from harness.models.base import (
 
 
 class Counter:
-    """A counter with `add`, invoked with d, completed with (d, value after it), or with d where
-    that is not known, and `read` of the value. Initially 0, or `initial`."""
+    """A counter that supports additions and reads. `add` is invoked with d, and completes with (d,
+    new value), or with d alone if the new value is unknown. `read` returns the value. The initial
+    value is 0, or `initial`."""
 
     recurs = True
     cumulative = True

@@ -11,8 +11,9 @@ EXPIRED: Final = Marker("EXPIRED")
 
 
 class Expiring:
-    """A register with `write v`, once, `expire`, which comes after it, and `read` of v, or None
-    before the write and after the expiry."""
+    """A register that is written once and whose value then expires. Operations: one `write v`, a
+    later `expire`, and `read`, which returns v between them, and None before the write and after
+    the expiry."""
 
     recurs = True
     beyond = ("expire",)

@@ -58,7 +58,12 @@ class _Fields:
                 for pair in value:
                     require_list(pair, "a list of pairs", 2)
         elif f == self.names[0]:
-            require_list(value, "a pair, optionally followed by whether it is new", 2, 3)
+            require_list(
+                value,
+                "a pair, optionally followed by a boolean that indicates whether the entry is new",
+                2,
+                3,
+            )
         elif isinstance(value, tuple) or (f == "pop-min" and known and value is not None):
             require_list(value, "a pair", 2)
 
@@ -97,19 +102,21 @@ class _Fields:
 
 
 class Hash(_Fields):
-    """A hash with `set` [field, value], completed with that or with [field, value, whether the
-    field is new], `get` [field, value seen, or null], `delete` field, completed with that or with
-    [field, whether it existed], and `read` of all [field, value]. Initially empty."""
+    """A hash that maps fields to values, like a Redis hash. `set` [field, value] completes with the
+    same value, or with [field, value, whether the field is new]. `get` completes with [field, value
+    seen or null]. `delete` field completes with the field, or with [field, whether it existed].
+    `read` returns all [field, value] pairs. The hash starts empty."""
 
     names = ("set", "get", "delete")
     model = "hash"
 
 
 class SortedSet(_Fields):
-    """A sorted set with `add` [member, score], completed with that or with [member, score, whether
-    the member is new], `score` [member, score seen, or null], `remove` member, completed with that
-    or with [member, whether it existed], `pop-min`, completed with the least [member, score] by
-    score, then by member, or null, and `read` of all [member, score]. Initially empty."""
+    """A set of members ordered by score, like a Redis sorted set. `add` [member, score] completes
+    with the same value, or with [member, score, whether the member is new]. `score` completes with
+    [member, score seen or null]. `remove` member completes with the member, or with [member,
+    whether it existed]. `pop-min` returns the lowest [member, score], by score and then by member,
+    or null. `read` returns all [member, score] pairs. The set starts empty."""
 
     names = ("add", "score", "remove")
     model = "sorted-set"

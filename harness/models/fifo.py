@@ -10,8 +10,8 @@ from harness.models.containers import Contents
 
 
 class FifoQueue(Contents):
-    """A queue with `enqueue v` and `dequeue`, completed with a value, or None where it was empty.
-    Initially empty."""
+    """A first-in, first-out queue. `enqueue v` adds a value. `dequeue` returns the oldest value, or
+    None if the queue is empty. The queue starts empty."""
 
     discipline = FIRST
     container_roles: Mapping[str, int] = {"enqueue": INSERT, "dequeue": REMOVE}

@@ -12,11 +12,12 @@ State = tuple[Any, int]  # the owner that holds the lock, or None; the last toke
 
 
 class Lease:
-    """A lock with `acquire`, invoked with (owner, None), completed with (owner, token), or with
-    (owner, None) where another owner held it; `release`, completed with owner or (owner, whether it
-    held the lock); `expire` of the lease of (owner, token or None), which comes after its grant and
-    does nothing if the owner holds the lock no more; and `read` of the last token. Tokens count
-    from 1. Owners acquire once."""
+    """A lock that can expire and that issues fencing tokens. `acquire` is invoked with (owner,
+    None), and completes with (owner, token), or with (owner, None) if another owner holds the lock.
+    `release` completes with owner or (owner, whether it held the lock). `expire` of (owner, token
+    or None) ends that lease; it comes after the grant, and has no effect if the owner no longer
+    holds the lock. `read` returns the last token. Tokens count from 1, and each owner acquires
+    once."""
 
     recurs = True
 

@@ -9,9 +9,9 @@ from harness.models.base import ANY, INCONSISTENT, KEEP, REMOVED, unknown_operat
 
 
 class ListAppend:
-    """A list with `append`, invoked with v, completed with (v, length after it), or (v, None) or v
-    alone where the length is not known, and `read` of the whole list. Initially empty, or
-    `initial`."""
+    """An append-only list. `append` is invoked with v, and completes with (v, new length), or with
+    (v, None) or v alone if the length is unknown. `read` returns the whole list. The list starts
+    empty, or as `initial`."""
 
     recurs = False
 

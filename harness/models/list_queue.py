@@ -26,9 +26,9 @@ from harness.models.stays import ORDERS, Stay, narrow
 
 
 class ListQueue:
-    """A list with `push` at the end, completed with v or (v, length after it), `pop` of the first
-    element, completed with it, or with None where there was none, and `read` of everything.
-    Initially empty."""
+    """A list used as a FIFO queue, which can also be read in full. `push` appends v, and completes
+    with v or (v, new length). `pop` removes and returns the first element, or returns None if the
+    list is empty. `read` returns all elements. The list starts empty."""
 
     recurs = True
     removals = frozenset({"pop"})

@@ -9,7 +9,8 @@ from harness.models.base import INCONSISTENT, unknown_operation
 
 
 class OwnedLock:
-    """A lock with `acquire o` and `release o`: only its owner o may release it. Initially free."""
+    """A lock that only its owner may release. Operations: `acquire o` and `release o`, where o is
+    the owner. The lock starts free."""
 
     recurs = True
 
@@ -24,20 +25,22 @@ class OwnedLock:
         if f not in ("acquire", "release"):
             raise unknown_operation("lock", f, "acquire and release")
         if value is None:
-            raise ValueError(f"model lock: {f} without an owner")
+            raise ValueError(f"model lock requires an owner as the value of {f}")
         return (None, value) if f == "acquire" else (value, None)
 
 
 class Mutex(OwnedLock):
-    """A lock without owners, with `acquire` and `release`. Initially free."""
+    """A lock that has no owner, so any client may release it. Operations: `acquire` and `release`.
+    The lock starts free."""
 
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any]:
         return super().versions(f, "held", known)
 
 
 class ReentrantLock:
-    """A lock with `acquire o` and `release o`, which its owner o may acquire again; it is free when
-    it was released as often. Initially free."""
+    """A lock that its owner may acquire repeatedly. Operations: `acquire o` and `release o`, where
+    o is the owner. The lock starts free, and is free again after as many releases as
+    acquisitions."""
 
     recurs = True
 
@@ -48,7 +51,7 @@ class ReentrantLock:
         if f not in ("acquire", "release"):
             raise unknown_operation("reentrant-lock", f, "acquire and release")
         if value is None:
-            raise ValueError(f"model reentrant-lock: {f} without an owner")
+            raise ValueError(f"model reentrant-lock requires an owner as the value of {f}")
         owner, holds = state
         if f == "acquire":
             return (value, holds + 1) if owner in (None, value) else INCONSISTENT

@@ -11,9 +11,9 @@ from harness.models.containers import Contents
 
 
 class PriorityQueue(Contents):
-    """A queue with `insert v` and `remove-min`, completed with the least value, or None where it
-    was empty. Values are compared as Python compares them: [priority, item] by priority first.
-    Initially empty."""
+    """A priority queue that returns its smallest value first. `insert v` adds a value. `remove-min`
+    returns the smallest value, or None if the queue is empty. Values are compared as in Python, so
+    [priority, item] sorts by priority first. The queue starts empty."""
 
     discipline = LEAST
     container_roles: Mapping[str, int] = {"insert": INSERT, "remove-min": REMOVE}

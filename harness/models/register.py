@@ -21,7 +21,8 @@ from harness.models.base import (
 
 
 class Register:
-    """A register with `write v` and `read v`. Initially None, or `initial`."""
+    """A read/write register that holds a single value. Operations: `write v` and `read v`. The
+    initial value is None, or `initial`."""
 
     recurs = True
     roles: Mapping[str, int] = {"read": READ, "write": WRITE}
@@ -58,11 +59,10 @@ class Register:
 
 
 class CasRegister(Register):
-    """A register with `cas` (and `cas-watch`): invoked with (old, new), completed with (old, new)
-    if it wrote new, or with (old, new, seen). It writes new if seen equals old; else it only
-    observes seen, or, if seen is DIFFERED (of `harness.history.columns`), that the value was not
-    old.
-    """
+    """A register that also supports compare-and-set. `cas` (or `cas-watch`) is invoked with (old,
+    new), and completes with (old, new) if it wrote new, or with (old, new, seen). In the second
+    form it writes new if seen equals old; otherwise it only observes seen. If seen is DIFFERED
+    (from `harness.history.columns`), it observes only that the value was not old."""
 
     beyond = ("cas", "cas-watch")
     roles: Mapping[str, int] = {

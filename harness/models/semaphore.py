@@ -14,8 +14,9 @@ from harness.models.base import INCONSISTENT, Operation, unknown_operation
 
 
 class Semaphore:
-    """A counting semaphore with `acquire n` and `release n` of n permits, or of one where the value
-    is None. It has 1 permit at first, or `initial`, and a release may add more."""
+    """A counting semaphore. `acquire n` and `release n` take and return n permits, or one permit if
+    the value is None. The semaphore starts with 1 permit, or `initial`, and releases may raise the
+    count above that."""
 
     recurs = True
 
@@ -45,7 +46,9 @@ def _permits(value: Any) -> int:
     if value is None:
         return 1
     if type(value) is not int or value < 0:
-        raise ValueError(f"{value!r} is not a number of permits")
+        raise ValueError(
+            f"{value!r} is not a valid number of permits; expected a non-negative integer"
+        )
     return value
 
 

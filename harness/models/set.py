@@ -101,10 +101,10 @@ class GrowSet(_Elements):
 
 
 class Set(_Elements):
-    """A set with `add e` and `remove e`, completed with e or [e, whether it changed anything],
-    `contains` [e, whether it is a member], `size`, completed with the number of members, `any`,
-    completed with one of them, or None if there are none, and `read` of all members, in any order.
-    Elements must not be lists. Initially empty."""
+    """A set that supports adding, removing and querying elements. `add e` and `remove e` complete
+    with e or [e, whether the set changed]. `contains` completes with [e, whether it is a member].
+    `size` returns the number of members. `any` returns one member, or None if the set is empty.
+    `read` returns all members, in any order. Elements must not be lists. The set starts empty."""
 
     recurs = True
 

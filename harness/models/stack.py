@@ -10,8 +10,8 @@ from harness.models.containers import Contents
 
 
 class Stack(Contents):
-    """A stack with `push v` and `pop`, completed with a value, or None where it was empty.
-    Initially empty."""
+    """A last-in, first-out stack. `push v` adds a value. `pop` returns the newest value, or None if
+    the stack is empty. The stack starts empty."""
 
     discipline = LAST
     container_roles: Mapping[str, int] = {"push": INSERT, "pop": REMOVE}

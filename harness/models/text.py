@@ -8,8 +8,9 @@ from harness.models.base import ANY, INCONSISTENT, KEEP, unknown_operation
 
 
 class Text:
-    """A string with `put s`, `append s` and `get`, where None is the empty string. Initially
-    empty, or `initial`. A number counts as its digits, as a table does not distinguish the two."""
+    """A string that can be replaced, appended to and read. Operations: `put s`, `append s` and
+    `get`, where None is the empty string. The string starts empty, or as `initial`. A number is
+    treated as its digits, because CSV does not distinguish numbers from strings."""
 
     recurs = True
 

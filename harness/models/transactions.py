@@ -26,10 +26,11 @@ def in_group(group: Any, value: Any) -> Any:
 
 
 class Transactions:
-    """Operations of any `f`, each a list of steps in order: (`append`, key, element) to a list,
-    (`w`, key, value) to a register, (`r`, key, value seen) of either; also `write` and `read`.
-    Values seen by an unknown transaction are ignored. Initially every list is empty, and every
-    register has the value `initial`."""
+    """Atomic transactions over multiple registers and lists. An operation has any `f`, and its
+    value is an ordered list of steps: (`append`, key, element) for a list, (`w`, key, value) for a
+    register, and (`r`, key, value seen) for either; `write` and `read` are synonyms. The reads of a
+    transaction with unknown outcome are ignored. Every list starts empty, and every register starts
+    with the value `initial`."""
 
     recurs = True
     cost = 20  # of a step, which is made here, relative to one of the core
@@ -49,12 +50,12 @@ class Transactions:
             if what == "append":
                 now = contents.get(key, self._listed(key))
                 if not isinstance(now, tuple | NoneType):
-                    raise ValueError(f"an append to {key!r}, whose value {now!r} is not a list")
+                    raise ValueError(f"cannot append to {key!r}: its value {now!r} is not a list")
                 contents[key] = (*(now or ()), each)
             elif what in WRITES:
                 contents[key] = each
             elif what not in READS:
-                raise ValueError(f"{what!r} is not one of append, w and r")
+                raise ValueError(f"unknown transaction step {what!r}; expected append, w or r")
             elif known and each not in self._visible(contents, key):
                 return INCONSISTENT
         return self._state(contents)

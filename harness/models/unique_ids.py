@@ -9,7 +9,8 @@ from harness.models.base import ANY, INCONSISTENT, KEEP, REMOVED, Model, unknown
 
 
 class UniqueIds:
-    """A generator with `generate`, completed with an identifier that it never returned before."""
+    """A generator of unique identifiers. `generate` must return an identifier that was never
+    returned before."""
 
     recurs = False
 

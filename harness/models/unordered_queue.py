@@ -21,8 +21,8 @@ State = tuple[frozenset[tuple[Any, int]], int]
 
 
 class UnorderedQueue:
-    """A queue without an order, with `enqueue v` and `dequeue`, completed with any value that is
-    inside, or None where it was empty. Initially empty.
+    """A queue that may deliver its values in any order. `enqueue v` adds a value. `dequeue` returns
+    any value in the queue, or None if the queue is empty. The queue starts empty.
 
     A state is (all (value, how often it is inside), how many of them operations of unknown outcome
     have removed: which ones shows when the queue is found empty).

@@ -35,7 +35,7 @@ def test_none_holds_only_if_all_were_refuted(
 ) -> None:
     verdict = judged(tmp_path, monkeypatch)
     assert verdict.valid is False
-    assert verdict.why.endswith("; none holds")
+    assert verdict.why.endswith("; none of them holds")
 
 
 def test_one_model_that_was_not_decided_leaves_the_whole_open(
@@ -43,4 +43,4 @@ def test_one_model_that_was_not_decided_leaves_the_whole_open(
 ) -> None:
     verdict = judged(tmp_path, monkeypatch, "unordered-queue")
     assert verdict.valid == UNKNOWN
-    assert verdict.why.endswith("; none is known to hold; not decided: unordered-queue")
+    assert verdict.why.endswith("; none of them is known to hold; not decided: unordered-queue")

@@ -90,11 +90,16 @@ def test_values_come_from_a_file_and_unused_keys_are_reported(
 @pytest.mark.parametrize(
     ("model", "operation", "values", "error"),
     [
-        ("register", (0, "ok", "read", 1), LISTED, "the history has no keys"),
+        ("register", (0, "ok", "read", 1), LISTED, "requires a history with keys"),
         ("register", (0, "ok", "read", 1), "{1: 2}", "expected a JSON object"),
         ("register", (0, "ok", "read", 1), "missing.json", "can't read missing.json"),
-        ("serializable", txn(0, ["append", 1, 2]), LISTED, "must begin empty"),
-        ("serializable", txn(0, ["delete", 1, None]), LISTED, "neither deleted nor selected"),
+        ("serializable", txn(0, ["append", 1, 2]), LISTED, "lists must start empty"),
+        (
+            "serializable",
+            txn(0, ["delete", 1, None]),
+            LISTED,
+            "delete and select steps are not supported",
+        ),
     ],
 )
 def test_unsupported_uses_are_errors(

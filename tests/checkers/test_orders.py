@@ -70,7 +70,11 @@ def test_an_order_explains_all_answers(tmp_path: Path, seed: int, model: str) ->
         assert later.done is not None
         if model == "register" or one.invoke.process == later.invoke.process:
             assert later.done.index > one.invoke.index
-    kept = "between its call and its return" if model == "register" else "order of each client"
+    kept = (
+        "between its invocation and its completion"
+        if model == "register"
+        else "preserves each client's order"
+    )
     assert kept in witness.sentence
 
 

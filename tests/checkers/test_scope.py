@@ -199,11 +199,11 @@ def test_a_node_that_the_user_names_and_nobody_looks_at_makes_the_run_unknown() 
     )
     results = judge(run, given)
     assert results.valid == UNKNOWN
-    assert "n2 (10.0.0.2:6379), which --nodes names, was not looked at" in results.why
+    assert "n2 (10.0.0.2:6379) is listed in --nodes, but was not tested" in results.why
     asked = RolesSeen(changes=[NodeRole(since=0, node="n2", role="primary")])
     results = judge(noted(run, asked), given)  # as in a cluster, where no key is there
     assert results.valid is True
-    assert "n2 (10.0.0.2:6379), which --nodes names, was only asked" in results.warnings[0]
+    assert "n2 (10.0.0.2:6379) is listed in --nodes, but was only queried" in results.warnings[0]
     compared = Compared(keys=1, held=1, primary="n1", replicas=["n2"])
     assert judge(noted(run, compared), given).valid is True
     named_one = replace(given, spec=record(addresses=at["n1"]).spec)

@@ -77,7 +77,7 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
         ("strong-session-serializable",
          [txn(1, ["append", "x", 1]), txn(1, ["append", "x", 2]), txn(0, ["r", "x", [1, 2]]),
           *ORDERED, txn(0, ["r", "x", [1]])],
-         r"^(?!(.*order of their process){2})"),
+         r"^(?!(.*executed them in that order){2})"),
         # Weaker levels tell what it is: `serializable` holds.
         ("causal", [txn(0, ["r", "x", None], ["w", "x", 1]), txn(0, ["r", "x", 1], ["w", "x", 2]),
                     txn(0, ["r", "x", 1])], r"not causal \(G-single-process, stale read\)"),
@@ -101,7 +101,7 @@ def test_polls_of_an_empty_queue_are_no_part_of_a_witness() -> None:
     (witness,) = judged("list-queue", *polls, *pushes, (3, "pop", None)).evidence["witnesses"]
     assert witness["words"] == [
         "event 400 to event 401: client 1 pushed 1",
-        "from event 402: client 2 popped something, any time later or never",
+        "from event 402: client 2 popped an unknown value, with unknown outcome",
         "event 404 to event 405: client 1 pushed 2",
         "event 406 to event 407: client 3 popped nothing",
     ]

@@ -183,7 +183,7 @@ def test_nil_at_the_end_of_a_list_is_a_violation(
     path.write_text(jsonl(txn(0, ["append", "x", 1], ["r", "x", [1, None]])))
     code, output = checked(path, capsys, "--model", "serializable")
     assert code == 1
-    assert "with nil right behind its own 1" in output
+    assert "with nil directly after its own 1" in output
 
 
 @pytest.mark.parametrize("element", [[], [1], [1, 2], [1, True], [1, 2, 3]], ids=str)

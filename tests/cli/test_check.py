@@ -56,9 +56,9 @@ CASES = {
     # As Knossos names them.
     "multi-register": ("multi-register", [txn(0, ["write", "x", 1]),
                                           txn(1, ["read", "x", 1], ["read", "y", None])], 0, ""),
-    "initial": ("register", [(0, "ok", "read", None, 0)], 1, "give it as --initial"),
+    "initial": ("register", [(0, "ok", "read", None, 0)], 1, "pass it as --initial"),
     "initial-of-transactions": ("serializable", [txn(0, ["r", "x", 0])], 1,
-                                "give it as --initial"),
+                                "pass it as --initial"),
     "big": ("register", [(0, "ok", "write", 2**65), (0, "ok", "read", None, 2**65 + 1)], 1, ""),
     "causal-reads-and-writes": ("causal", [(0, "ok", "write", 1), (1, "ok", "read", None, 1)], 0,
                                 "2 operations satisfy causal"),
@@ -67,7 +67,8 @@ CASES = {
     "bank-answers-before-a-read": ("bank", [(*TRANSFER, TRANSFER[3] | {"balances": [95, 105]}),
                                             (0, "ok", "read", None, {"0": 100, "1": 100})], 1, ""),
     "nil-and-empty": ("transactions", [txn(0, ["r", "x", None], ["r", "x", []])], 0, ""),
-    "wrong-step": ("transactions", [txn(0, ["inc", "x", 1])], 254, "'inc' is not one of append"),
+    "wrong-step": ("transactions", [txn(0, ["inc", "x", 1])], 254,
+                   "unknown transaction step 'inc'; expected append"),
     "sessions": ("monotonic-reads", [(0, "ok", "append", 1), (0, "ok", "append", 2),
                                      (1, "ok", "read", None, [1, 2]), (1, "ok", "read", None, [1])],
                  1, "client 1 read [1] from the object, without 2, after it had read [1 2]"),
@@ -140,7 +141,7 @@ def test_an_initial_value_can_be_given(
     options = "--model", model, "--initial", "0", "--nil-is-a-value"
     assert checked(path, capsys, *options)[0] == 1, "nil is another value"
     code, text = checked(path, capsys, "--model", "set", "--initial", "0")
-    assert (code, "model set has no initial value" in text) == (254, True)
+    assert (code, "model set does not accept an initial value" in text) == (254, True)
 
 
 def test_a_model_that_fails_is_told_with_the_operation(
@@ -233,7 +234,7 @@ def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
     began = time.process_time()
     code, text = checked(path, capsys, "--model", "transactions", "--seconds", "0.05")
     assert code == 2, text
-    assert "budget of time spent" in text
+    assert "exceeded its time budget" in text
     assert time.process_time() - began < 5
 
 

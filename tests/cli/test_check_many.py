@@ -139,7 +139,7 @@ def test_too_little_memory_does_not_end_the_others(folder: Path) -> None:
     Path("big.jsonl").write_text(jsonl(*((0, "ok", "write", f"{i:06000}") for i in range(10_000))))
     done = subprocess.run([sys.executable, "-c", LIMITED], capture_output=True, text=True)
     assert done.returncode == 2, done.stderr
-    assert "big.jsonl: not decided: too little memory" in done.stdout
+    assert "big.jsonl: not decided: the checker ran out of memory" in done.stdout
     assert "\nvalid    good.jsonl" in done.stdout
 
 
@@ -180,7 +180,10 @@ def test_all_models_that_fit_are_tried(
 def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _, text = said(capsys, "stale.jsonl", "--model", "all", "--seconds", "300")
     first, *lines = text.splitlines()
-    assert first == "invalid  stale.jsonl  9 models fit; the strongest that hold: sequential"
+    assert (
+        first == "invalid  stale.jsonl  9 models apply to this history; "
+        "the strongest that it satisfies: sequential"
+    )
     assert lines[0].startswith("    invalid  register: client 1 read 1 at event 4, after ")
     weaker = "sequential", "causal-convergence", "causal-memory", "causal"
     assert lines[1:5] == [f"    valid    {name}" for name in weaker]
@@ -189,14 +192,15 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
 @pytest.mark.parametrize(
     ("model", "operations", "code", "why"),
     [
-        ("serializable", STALE, 0, "each operation was taken as a transaction"),
+        ("serializable", STALE, 0, "each operation was treated as a transaction"),
         ("strict-serializable", STALE, 1, "which client 0 (event 2) had set to 2 before "
          "client 1 (event 4)"),
-        ("serializable", jsonl((0, "ok", "enqueue", 1)), 254, "1 is not a list of steps"),
+        ("serializable", jsonl((0, "ok", "enqueue", 1)), 254,
+         "1 is not a list of transaction steps"),
         ("causal", STALE, 0, "3 operations satisfy causal consistency"),
         ("causal-memory", STALE, 0, "3 operations satisfy causal memory"),
         ("causal-convergence", STALE, 0, "3 operations satisfy causal convergence"),
-        ("causal-convergence", SKEW, 0, "judged as the isolation level causal"),
+        ("causal-convergence", SKEW, 0, "checked as the isolation level causal"),
         ("sequential", SKEW, 1, "not strong-session-serializable"),
         ("causal", jsonl((0, "ok", "write", 1), (0, "ok", "write", 1), (1, "ok", "read", None, 1)),
          0, "3 operations on 1 key are linearizable, so they satisfy causal"),

@@ -57,7 +57,7 @@ class Place:
         ran = harness(folder, *self.options, *options, prefix=self.prefix,
                       env=self.env, timeout=600)  # fmt: skip
         assert ran.results, ran.out + ran.err
-        assert "could not undo unsynced writes" not in ran.results["claims"]["coverage"]["why"]
+        assert "could not discard unsynced writes" not in ran.results["claims"]["coverage"]["why"]
         return {
             kind for kind, its in ran.results["tested"]["faults"].items() if its.get("effective")
         }

@@ -161,7 +161,7 @@ def test_a_file_without_the_results_of_reads_is_never_valid(path, syntax, shape)
         path.write_text(text_of(dropped, syntax))
         found, why = outcome(path)
         assert found == "unknown", why
-        assert "no read observed a value" in why
+        assert "no read returned a value" in why
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

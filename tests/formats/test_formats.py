@@ -65,11 +65,11 @@ def test_edn(text: str, expected: object) -> None:
     [
         ("[1\n2", 1, r"unclosed \["),
         ("1\n}", 2, "unmatched }"),
-        ("{:a\n1 :b}", 2, "a key that has no value"),
+        ("{:a\n1 :b}", 2, "a key without a value"),
         ("[1\n2}", 2, r"} where \] was expected"),
         ("\n12x", 2, "12x is not a number"),
-        ('\n\n"abc', 3, "can't read"),
-        ("#_", 1, "ends where a value was expected"),
+        ('\n\n"abc', 3, "cannot parse"),
+        ("#_", 1, "end of input where a value was expected"),
         (r"\hello", 1, "hello is not a character"),
     ],
 )
@@ -142,7 +142,7 @@ def test_a_value_that_the_model_does_not_accept_is_wrong_usage(
 ) -> None:
     path = written(tmp_path, "a.edn", f"{{:process 0 :type :invoke :f :cas :value {value}}}")
     assert run_command(["check", "--model", "cas-register", str(path)]) == 254
-    assert "not valid for model cas-register: " in capsys.readouterr().err
+    assert "cannot be checked with model cas-register: " in capsys.readouterr().err
 
 
 def test_processes_may_be_names_and_the_nemesis_is_left_out(tmp_path: Path) -> None:
@@ -199,22 +199,23 @@ def test_a_text_of_keys_and_values(tmp_path: Path, capsys: pytest.CaptureFixture
     ("name", "text", "why"),
     [
         ("a.edn", "{:process 0 :type :invoke :f :read}\n{:process 0 :type :invoke :f :read}",
-         "a.edn:2: process 0 invokes read while its operation of line 1 is still open"),
+         "a.edn:2: process 0 invokes read while its operation from line 1 is still in flight"),
         ("a.edn", "{:process 1 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 1}",
          "a.edn:2: process 0 completes read, which it never invoked"),
         ("a.edn", "{:process 0 :type :invoked :f :read}",
          "a.edn:1: expected an operation with :type invoke, ok, fail or info"),
-        ("a.edn", "\n[1 2", "a.edn:2: not EDN"),
-        ("a.json", '{"type":"invoke","process":0}\n{"type"', "a.json:2: not JSON"),
+        ("a.edn", "\n[1 2", "a.edn:2: invalid EDN"),
+        ("a.json", '{"type":"invoke","process":0}\n{"type"', "a.json:2: invalid JSON"),
         ("a.json", "[" * 20_000, "a.json: values are nested too deeply"),
-        ("a.edn", "[" * 20_000, "a.edn:1: not EDN: nested more than 200 deep"),
+        ("a.edn", "[" * 20_000, "a.edn:1: invalid EDN: values are nested more than 200 levels"),
         ("a.edn", "{:type :invoke :process [1]}", r"a.edn:1: \[1\] is not a valid :process"),
         ("a.txt", '{:process 0, :type :okay, :f :put, :key "k", :value "x"}', "a.txt:1: expected"),
         ("a.txt", '{:process [1], :type :ok, :f :put, :key "k", :value "x"}', "a.txt:1: .* valid"),
-        ("a.json", '[{"type"', "a.json: not JSON"),
-        ("a.log", "nothing", "expected lines like"),
-        ("a.log", "INFO  jepsen.util - 0\t:invoke\t:write\t(", "a.log:1: '\\(' is not a value"),
-        ("a.txt", "{:process 0}", "a.txt: the file has no field operation"),
+        ("a.json", '[{"type"', "a.json: invalid JSON"),
+        ("a.log", "nothing", "expected Jepsen log lines such as"),
+        ("a.log", "INFO  jepsen.util - 0\t:invoke\t:write\t(",
+         "a.log:1: '\\(' is not a valid EDN value"),
+        ("a.txt", "{:process 0}", "a.txt: the file has no field for the role operation"),
         ("a.jsonl", "x\n", "a.jsonl:1: not an operation"),
     ],
 )  # fmt: skip
@@ -236,7 +237,7 @@ def test_a_missing_file_and_an_unknown_suffix_are_wrong_usage(
     assert "can't read" in capsys.readouterr().err
     path = written(tmp_path, "a.xyz", "")
     assert run_command(["check", "--model", "register", str(path)]) == 254
-    assert "unknown suffix: give --format" in capsys.readouterr().err
+    assert "unknown file extension; pass --format" in capsys.readouterr().err
 
 
 # --- the quick reader of EDN, beside the one that knows all of it

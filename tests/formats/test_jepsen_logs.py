@@ -57,7 +57,9 @@ def test_a_printed_history_is_judged(tmp_path: Path, form: str) -> None:
 def test_a_line_that_is_no_operation_is_an_error_in_a_history_txt(tmp_path: Path) -> None:
     path = tmp_path / "history.txt"
     path.write_text("0\t:invoke\t:write\t1\n0\t:o")
-    with pytest.raises(HistoryError, match="txt:2: expected an operation as Jepsen prints"):
+    with pytest.raises(
+        HistoryError, match="txt:2: expected an operation in the format of Jepsen's"
+    ):
         format_of(path, None).read(path, False, False)
 
 
@@ -95,7 +97,9 @@ def test_a_drain_beside_others_may_have_taken_its_elements_at_any_time(tmp_path:
 
 def test_a_drain_of_unknown_outcome_is_an_error(tmp_path: Path) -> None:
     path = queue(tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "info", "drain", "nil"))
-    with pytest.raises(HistoryError, match="edn:6: a drain needs the list of elements"):
+    with pytest.raises(
+        HistoryError, match="edn:6: a drain operation must return the list of elements"
+    ):
         ops(path)
 
 
@@ -113,7 +117,7 @@ def test_transactions_without_invocations_are_judged_without_real_time(
     path.write_text(COMMITTED)
     assert run_command(["check", "--model", "serializable", str(path)]) == 0
     assert run_command(["check", "--model", "strict-serializable", str(path)]) == 254
-    assert "no real-time order" in capsys.readouterr().err
+    assert "needs the real-time order" in capsys.readouterr().err
     path.write_text(COMMITTED.replace("[:w 0 2]", "[:r 0 nil] [:w 0 2]"))
     assert run_command(["check", "--model", "serializable", str(path)]) == 1
 
@@ -143,7 +147,10 @@ def test_another_written_value_is_a_warning(
     )
     assert run_command(["check", "--model", "register", str(path)]) == 0
     said = capsys.readouterr()
-    assert "a.edn:2: write was answered with 7 instead of 6, which counts" in said.err + said.out
+    assert (
+        "a.edn:2: write completed with 7 instead of 6; the value of the completion is used"
+        in said.err + said.out
+    )
 
 
 @pytest.mark.parametrize(

@@ -52,10 +52,12 @@ def test_a_tie_between_concatenated_logs_is_concurrent(tmp_path, capsys):
     second = [*pair(1, "read", 1, 3, 4), *pair(1, "read", 1, 5, 6)]
     code, stderr = check(capsys, write(tmp_path / "h.json", first + second))
     assert code == 0
-    assert "at one time are concurrent" in stderr
+    assert "with equal timestamps are treated as concurrent" in stderr
 
 
-@pytest.mark.parametrize(("end", "why"), [(0, "of a process go back"), (None, "has no time")])
+@pytest.mark.parametrize(
+    ("end", "why"), [(0, "of a process go backwards"), (None, "has no timestamp")]
+)
 def test_times_that_cannot_be_right_are_not_used(tmp_path, capsys, end, why):
     events = [*pair(0, "write", 1, 5, 6), *pair(0, "read", 1, 7, end)]
     code, stderr = check(capsys, write(tmp_path / "h.json", events))
@@ -92,7 +94,7 @@ def test_a_file_for_each_client_is_merged_on_request(tmp_path, capsys, processes
     assert "pass --merge" in check(capsys, logs)[1]
     found, stderr = check(capsys, "--merge", logs)
     assert found == code
-    assert "one clock" in stderr
+    assert "the same clock" in stderr
     assert "pass --merge" not in stderr
 
 
@@ -110,12 +112,12 @@ def test_tables_without_clients_are_merged_and_errors_name_their_file(tmp_path, 
     (tmp_path / "b.csv").write_text("op,value,start,end\nwrite,2,10,12\n")
     assert "start has no unit" in check(capsys, "--merge", tmp_path)[1]
     (tmp_path / "b.csv").write_text("op,value,start_s,end_s\nwrite,2,soon,0.012\n")
-    assert "b.csv:2: 'soon' is no time" in check(capsys, "--merge", tmp_path)[1]
+    assert "b.csv:2: cannot parse 'soon' as a time" in check(capsys, "--merge", tmp_path)[1]
 
 
 def test_files_without_times_or_of_different_shapes_are_not_merged(tmp_path, capsys):
     write(tmp_path / "a.json", pair(0, "write", 1, 1, 2))
     write(tmp_path / "b.json", pair(1, "read", 1, None, None))
-    assert "b.json:1: --merge needs a time" in check(capsys, "--merge", tmp_path)[1]
+    assert "b.json:1: --merge requires a timestamp" in check(capsys, "--merge", tmp_path)[1]
     write(tmp_path / "b.json", [{"op": "read", "value": 1, "start": 3, "end": 4}])
     assert "b.json has operations without keys" in check(capsys, "--merge", tmp_path)[1]

@@ -147,7 +147,7 @@ def test_writes_without_values_are_refused_and_writes_alone_prove_nothing(check)
     code, printed = check(table("a,write,x,,0,5", "b,read,x,,6,7"), name="h.csv")
     assert (code, "no write has a value" in printed) == (254, True)
     code, printed = check(table("a,write,x,1,0,5"), name="h.csv")
-    assert (code, "no read observed a value" in printed) == (2, True)
+    assert (code, "no read returned a value" in printed) == (2, True)
 
 
 def test_a_counter_that_is_never_read_is_valid_with_a_warning(check):
@@ -243,7 +243,7 @@ def test_a_value_may_appear_only_in_an_indeterminate_completion(check, index, va
 def test_a_cas_may_have_its_key_or_its_expected_value_beside_the_new_one(check):
     ops = [("write", ["k", 1]), ("cas", ["k", 1, 2]), ("read", ["k", 2])]
     events = [event(kind, 0, f, value) for f, value in ops for kind in ("invoke", "ok")]
-    assert "add --independent" in check(events, model="cas-register")[1]
+    assert "pass --independent" in check(events, model="cas-register")[1]
     assert check(events, "--independent", model="cas-register")[0] == 0
     text = table("write,,1,0,1", "cas,1,2,2,3", "read,,2,4,5", header="op,old,new,start,end")
     assert check(text, model="cas-register", name="h.csv")[0] == 0
@@ -270,7 +270,7 @@ def test_porcupines_operations(check, seen, code, indent):
     )  # fmt: skip
     found, printed = check(text, model="text")
     assert found == code
-    assert "operations 0, 1 and 2 are get, put and append" in printed
+    assert "operation codes 0, 1 and 2 are interpreted as get, put and append" in printed
 
 
 def test_a_field_within_an_object_can_be_mapped_by_its_path(check):

@@ -100,14 +100,17 @@ def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("client,value,start,end\n", "no column operation: name it one of f, op"),
-        ("op,value,start\nread,1,2\n", "no column end: "),
-        ("session,txn,op,value\n", "no column key: "),
-        ("time,type,op,value\n", "no column process: "),
-        ("op,value\n", "no column process: "),
-        ("time,client,tx,type,op,key,value\n", "can't be both an event and a step"),
-        ("1,2,3\n", "no column operation: "),
-        ("", "no column operation: "),
+        (
+            "client,value,start,end\n",
+            "no column for the role operation; use one of the names f, op",
+        ),
+        ("op,value,start\nread,1,2\n", "no column for the role end; "),
+        ("session,txn,op,value\n", "no column for the role key; "),
+        ("time,type,op,value\n", "no column for the role process; "),
+        ("op,value\n", "no column for the role process; "),
+        ("time,client,tx,type,op,key,value\n", "cannot be both an event"),
+        ("1,2,3\n", "no column for the role operation; "),
+        ("", "no column for the role operation; "),
     ],
 )
 def test_a_missing_column_is_named(tmp_path: Path, text: str, why: str) -> None:
@@ -120,7 +123,7 @@ def test_a_missing_column_is_named(tmp_path: Path, text: str, why: str) -> None:
 @pytest.mark.parametrize(
     ("row", "why"),
     [
-        ("read,1,02/05/2024 10:00,3", "a.csv:3: '02/05/2024 10:00' is no time: write 2024-05-17"),
+        ("read,1,02/05/2024 10:00,3", "a.csv:3: cannot parse '02/05/2024 10:00' as a time"),
         (",1,3,4", "a.csv:3: the row has no operation"),
         ("read,1,5,3", "a.csv:3: the operation ends before it starts"),
         ("read,1,,3", "a.csv:3: the operation has no start"),
@@ -199,7 +202,8 @@ def test_a_table_is_read_as_its_writer_meant_it(
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("client,op,value,start,end\na,write,1,0,1\n,write,2,2,3\n", ":3: the row does not say"),
+        ("client,op,value,start,end\na,write,1,0,1\n,write,2,2,3\n",
+         ":3: the row does not identify the process"),
         ("op,key,value,start,end\nwrite,x,1,0,1\nread,,1,2,3\n", "a.csv:3: the row has no key"),
         ("time,client,type,op\n1,a,invoke,read\n0,a,invoke,read\n2,a,ok,read\n", ":2: process a "),
         ("time,client,type,op\n2,a,ok,read\n1,b,invoke,read\n3,b,ok,read\n", ":2: process a comp"),

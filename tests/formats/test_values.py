@@ -172,7 +172,7 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
     first = '{"type": "invoke", "process": 0, "f": "read"}\n'
     path.write_text(first + '{"type": "ok", "process": 0, "f": "read", "value": "' + "x" * 10**8)
     assert run_command(["check", "--model", "register", str(path)]) == 254
-    assert "a.json:2: the line has more than 32 MB" in capsys.readouterr().err
+    assert "a.json:2: the line is longer than the limit of 32 MB" in capsys.readouterr().err
 
 
 # --- answers

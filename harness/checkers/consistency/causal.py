@@ -130,22 +130,23 @@ def _reason(operations: Operations, edge: Edge, why: Reasons) -> str:
     """Return why one operation precedes another."""
     before, after, kind = edge
     if kind == PROCESS:
-        return "that is the order of their process"
+        return "the same client executed them in that order"
     if kind == WR:
         seen = next(r for r in operations.registers[after] if r.writer == before)
         value = written(operations.returned(seen))
-        return f"it wrote the {value} that the second read from {seen.key}"
+        return f"the first wrote the {value} that the second read from {seen.key}"
     read = why.get((before, after)) or operations.lists[after]
     said = operations.read(read)
     if read.reader == before:
-        return f"it {said}, without what the second wrote"
+        return f"the first {said}, missing the write of the second"
     if read.reader == after:
         return f"the second {said}"
     if isinstance(read, Seen):
         return f"{operations.who(read.reader)} {said}"
     name = operations.all[read.reader].name
     return (
-        f"both wrote {read.key}, and {name}, to which the first was visible, read from the second"
+        f"both wrote {read.key}, and {name} read the value of the second although the first was "
+        "visible to it"
     )
 
 

@@ -162,7 +162,7 @@ class Consistency:
             why = f"not {name}: {judged.why}" if judged.valid is False else judged.why
             return Verdict(valid=judged.valid, why=why, evidence=evidence)
         if not sessions.saw_writes:
-            why = "no read returned anything that was written"
+            why = "no read returned a written value, so the history cannot show a violation"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = f"{count} operations satisfy {name}"
         return Verdict(valid=True, why=why, evidence=evidence)

@@ -83,9 +83,11 @@ def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any
         return [("append", key, element)]
     if f.startswith("cas"):
         if not isinstance(value, tuple) or len(value) < 2:
-            raise ValueError(f"{f} {told(value)} is not [old, new]")
+            raise ValueError(f"the value of {f} must be [old, new], not {told(value)}")
         old, new, *seen = value
         if seen and seen[0] != old:
             return [("r", key, seen[0])]
         return [("r", key, old), ("w", key, new)]
-    raise ValueError(f"models of sessions support read, write, append and cas, not {f!r}")
+    raise ValueError(
+        f"session consistency models support only read, write, append and cas, not {f!r}"
+    )

@@ -247,7 +247,9 @@ def _lacks_what_was_read(ops: Operations) -> Broken | None:
     """Return a read of a list that lacks what the writer of an element had seen. Sets of writes are
     numbers, with a bit for each."""
     if len(ops.writes) > APPENDS_MAX:
-        raise Undecided(f"more than {APPENDS_MAX:,} writes")
+        raise Undecided(
+            f"the history has more than {APPENDS_MAX:,} writes, which is the limit for this check"
+        )
     had_seen = dict.fromkeys(ops.writes, 0)  # by the process of each write, before it
     changed = True
     while changed:  # what a write saw may be written by an operation that was invoked later

@@ -48,7 +48,7 @@ MODELS: Final[Mapping[str, ConvergentModel]] = {
     "g-counter": _COUNTER._replace(about="The same as pn-counter", alias=True),
 }
 MAX_LISTED_ELEMENTS: Final = 100  # for each type of violation, in the evidence
-UNMARKED: Final = "no read is marked as final, so the last read was taken as final"
+UNMARKED: Final = "no read is marked as final, so the last read was treated as the final read"
 # Violations that don't depend on which reads are final.
 _IN_ANY_READ: Final = frozenset(
     {"element-duplicated", "element-never-added", "failed-add-visible", "counter-out-of-range"}
@@ -81,7 +81,7 @@ def check(
     if isinstance(initial, PerKey):
         option, values = "--initial-per-key", [initial.default, *initial.values.values()]
     if initial is not None and is_set:
-        raise UsageError(f"{option}: model {model} has no initial value that could be given")
+        raise UsageError(f"{option}: model {model} does not accept an initial value")
     if any(value is not None and type(value) is not int for value in values):
         raise UsageError(f"{option}: the initial value of model {model} must be an integer")
     operations = list(pairs)
@@ -126,7 +126,7 @@ def _objects(
         if not is_read and pair.invoke.f not in adds:
             if pair.type == "fail":
                 continue
-            raise unfit(pair, f"the model has only {listed([*adds, 'read'])}")
+            raise unfit(pair, f"the model has only the operations {listed([*adds, 'read'])}")
         if is_read and pair.type != "ok":
             continue
         key, value = _key_and_value(pair, pair.value if is_read else pair.invoke.value, keyed)
@@ -134,7 +134,7 @@ def _objects(
             completed = pair.completed_value
             value = None if completed is None else _key_and_value(pair, completed, keyed)[1]
             if value is None and pair.type != "fail":
-                raise unfit(pair, "an add must have a value")
+                raise unfit(pair, "an add operation must have a value")
         if key not in objects:
             objects[key] = Object(key, marked=bool(final_reads))
         end = pair.done.index if pair.done is not None and pair.type == "ok" else inf
@@ -157,7 +157,11 @@ def _undecided(results: Mapping[Hashable, Result], confirmed: int) -> str:
     """Return why a history without violations is not known to be valid; empty if it is valid."""
     keys = [key for key, result in results.items() if result.undecided]
     if not keys:
-        return "" if confirmed else "no final read confirms an add"
+        return (
+            ""
+            if confirmed
+            else "no final read confirms any add operation, so convergence was not tested"
+        )
     prefix = "" if keys[0] is None else f"key {keys[0]}: "
     others = f" ({len(keys)} of {len(results)} keys are undecided)" if keys[1:] else ""
     return prefix + results[keys[0]].undecided + others

@@ -18,7 +18,7 @@ from harness.violations import TYPES
 from harness.violations.wording import answered_by, at_node, node_of, process_of, render, subject
 
 MAX_SHOWN_ADDS: Final = 20  # of a counter; more are only counted
-OUTCOMES: Final = {"ok": "", "fail": ", which failed", "info": ", any time later or never"}
+OUTCOMES: Final = {"ok": "", "fail": ", which failed", "info": ", with unknown outcome"}
 
 
 def counterexample(violation: Violation, key: Hashable) -> Witness:

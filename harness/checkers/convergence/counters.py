@@ -29,7 +29,9 @@ def check_counter(counter: Object, initial: int) -> Result:
     final = [read for read in counter.final if counter.marked or read.start > counter.last_add]
     result = _check_final_reads(counter, adds, final, initial) if final else Result()
     if not final and any(add.ok for add in adds):
-        result.undecided = "there is no final read after the last add"
+        result.undecided = (
+            "the counter was not read after the last add, so its final value is unknown"
+        )
     reported = {violation.wrong.start for violation in result.violations}
     impossible = _out_of_range(adds, counter.reads, initial)
     result.violations += [each for each in impossible if each.wrong.start not in reported]
@@ -70,14 +72,23 @@ def _check_final_reads(
     result.violations = result.violations or list(_divergent(final, adds, sums))
     if None in explained:
         result.undecided = (
-            f"{counted(len(optional), 'indeterminate add')} have too many possible sums to search"
+            f"{counted(len(optional), 'add')} with unknown outcome allow too many possible counter "
+            "values to search"
         )
     elif counter.last_add > start:
-        result.undecided = "adds continued after a final read began"
+        result.undecided = (
+            "add operations continued after a final read began, so the counter's final value is "
+            "unknown"
+        )
     elif len(set(map(amount, final))) > 1:
-        result.undecided = "final reads differ, but an add may have taken effect between them"
+        result.undecided = (
+            "final reads returned different values, but an add may have taken effect between them"
+        )
     elif any(amount(read) != amount(final[0]) for read in counter.concurrent_with_last()):
-        result.undecided = "the last reads are concurrent and differ"
+        result.undecided = (
+            "the last reads overlap in time and returned different values, so convergence cannot "
+            "be confirmed"
+        )
     return result
 
 

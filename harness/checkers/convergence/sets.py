@@ -119,9 +119,16 @@ class _SetCheck:
         """Return why convergence is not shown. `unconfirmed`: elements that were added, and that
         some final read lacks."""
         if not self._final:
-            return "there is no final read" if unconfirmed else ""
+            return (
+                "the history has no final read to confirm that the added elements are in the set"
+                if unconfirmed
+                else ""
+            )
         if any(element in self._last_final_with for element in unconfirmed):
-            return "final reads differ, but an add may have taken effect between them"
+            return (
+                "final reads returned different elements, but an add may have taken effect between "
+                "them"
+            )
         if unconfirmed:
             return (
                 f"{counted(len(unconfirmed), 'element')} may be stale or lost: no final read began "
@@ -129,5 +136,8 @@ class _SetCheck:
             )
         last = self._final[self._set.final[-1].start]
         if any(set(members(read)) != last for read in self._set.concurrent_with_last()):
-            return "the last reads are concurrent and differ"
+            return (
+                "the last reads overlap in time and returned different elements, so convergence "
+                "cannot be confirmed"
+            )
         return ""

@@ -36,7 +36,7 @@ FAIR: Final = 20_000_000  # the same where the order of time leaves few choices
 GUIDES: Final = (STRICT, "strong-snapshot-isolation", "strong-session-serializable")
 # What an execution with stale reads may show, see `_core.Transactions.nearly`.
 STALE: Final = ("strong-snapshot-isolation", "strong-session-snapshot-isolation", "causal")
-SEVERAL: Final = "not decided: reads that found nothing may have seen any of several deletes"
+SEVERAL: Final = "not decided: reads of missing keys could have observed any of several deletes"
 TOLD_MAX: Final = 10  # anomalies that are no cycles
 
 
@@ -62,11 +62,11 @@ class Limits(NamedTuple):
     def told(self, level: str) -> str:
         """Return a clause with the levels. `level`: the one that was judged."""
         if not self.holds:
-            return "no level is known to hold"
+            return "no isolation level is known to hold"
         strongest = f"the strongest level known to hold is {' and '.join(self.holds)}"
         if not self.broken or self.broken == [level]:
             return strongest
-        return f"{strongest}, and the weakest that does not is {' and '.join(self.broken)}"
+        return f"{strongest}, and the weakest violated level is {' and '.join(self.broken)}"
 
 
 class Isolation:
@@ -122,7 +122,7 @@ class Levels:
             self._relate({*range(len(all))})
             its = all[self._core.malformed[0]]
             at = its.invoke.index if isinstance(its, Pair) else its.began
-            raise ValueError(f"operation {at} is not a list of steps that transactions have")
+            raise ValueError(f"operation {at} is not a valid list of transaction steps")
         self.transactions, self.committed, self.sessions, self.reads = self._core.counts()
         self._contradictions: dict[str, Contradiction] = {}
         self._work: dict[str, int] = {}  # that the search for each of these was allowed
@@ -212,7 +212,10 @@ class Levels:
             if judged.valid is not False and (missed := self._missed(level, few)):
                 judged = missed
             elif judged.valid is True:
-                why = f"not decided: two checkers disagree about operations {shown}"
+                why = (
+                    f"not decided: two internal checkers disagree about operations {shown}; please "
+                    "report this bug"
+                )
                 judged = Judged(UNKNOWN, why)
             elif not judged.name:
                 judged = self._unexplained(level, judge.observed)
@@ -420,8 +423,8 @@ def _contradiction(core: _core.Transactions, level: str, work: int) -> Contradic
         return Contradiction(core.cycle(its.kinds, False))
     exists, transactions, pairs = core.execution(its.kinds, its.snapshots, work)
     if exists is None:
-        return Contradiction(undecided=f"not decided: {pairs} pairs of transactions may have "
-                                       "either order")  # fmt: skip
+        return Contradiction(undecided="not decided: the search reached its limit with the order "
+        f"of {pairs} pairs of transactions unresolved")  # fmt: skip
     if not transactions and its.kinds & KEYTIME and core.is_open:
         # Who found nothing has no place in the order of a key, but in that of all.
         strict = _contradiction(core, STRICT, work)

@@ -79,14 +79,22 @@ class Judge:
             return self._told(facts, name)
         found = self._contradiction(name)
         if found == "undecided":
-            return Judged(UNKNOWN, "not decided: too many possible version orders")
+            return Judged(
+                UNKNOWN,
+                "not decided: there are too many possible orders of the writes (version orders) to "
+                "search",
+            )
         if found is None:
             return Judged(True)
         if facts := self._facts(name, self._around(found)) or along(
             self.observed, found, LEVELS[name]
         ):
             return self._told(facts, name)
-        return Judged(False, "no order explains them", operations=self._shown(found))
+        return Judged(
+            False,
+            "no order of the transactions explains their reads",
+            operations=self._shown(found),
+        )
 
     def _around(self, found: Sequence[int]) -> Sequence[int]:
         """Return transactions with those that read, and those that wrote what was read."""

@@ -42,81 +42,92 @@ class Level(NamedTuple):
 
 _ALL: Final = (
     Level(
-        "read-uncommitted", "Writes of two transactions have the same order on all keys.",
+        "read-uncommitted", "Two transactions' writes take effect in the same order on all keys "
+        "(no dirty writes).",
         "Adya 1999", WW, (), ("thin-air", "duplicate-elements", "cyclic-versions"),
     ),
     Level(
-        "read-committed", "What a transaction reads of others is committed.",
+        "read-committed", "A transaction reads only its own writes and committed data.",
         "Adya 1999", WW | WR, ("read-uncommitted",),
         ("G1a", "G1b", "dirty-update", "incompatible-order", "future-read", "internal"),
     ),
     Level(
         "monotonic-atomic-view",
-        "A transaction that has read one write of another one sees all its writes from then on.",
+        "Once a transaction has read one write of another transaction, it sees all of that "
+        "transaction's writes.",
         "Bailis et al. 2014", WW | WR, ("read-committed",),
-        sees="those that the transaction has read from before",
+        sees="the transactions that its transaction has already read from",
     ),
     Level(
         "strong-session-read-committed",
-        "Monotonic atomic view, and the order of each process counts.",
+        "Monotonic atomic view, in an order that is consistent with each client's own order of "
+        "transactions.",
         "Biswas & Enea 2019", WW | WR | PROCESS, ("monotonic-atomic-view",),
-        sees="those that the transaction has read from before",
+        sees="the transactions that its transaction has already read from",
     ),
     Level(
         "read-atomic",
-        "A transaction sees all writes of another one or none, and those of its process before.",
+        "A transaction sees all or none of another transaction's writes, and sees the earlier "
+        "writes of the same client.",
         "Biswas & Enea 2019", WW | WR | PROCESS, ("strong-session-read-committed",),
         ("non-repeatable-read",),
-        sees="those that the transaction reads from, and those before it in its process",
+        sees="the transactions that its transaction reads from, and the earlier transactions of "
+        "the same client",
     ),
     Level(
-        "causal", "A transaction that sees another one sees all that precedes that.",
+        "causal", "A transaction that sees another transaction also sees everything that causally "
+        "precedes that transaction.",
         "Biswas & Enea 2019", WW | WR | PROCESS, ("read-atomic",),
-        sees="all that precede the transaction by wr and process",
+        sees="all transactions that precede its transaction through wr and process edges",
     ),
     Level(
         "snapshot-isolation",
-        "A transaction reads the state of one moment, and commits only if nobody has changed since "
-        "what it writes.",
+        "A transaction reads from one snapshot, and commits only if no other transaction has "
+        "changed the keys that it writes since the snapshot.",
         "Cerone & Gotsman 2018", DATA, ("monotonic-atomic-view",),
         ("non-repeatable-read", "lost-update"), snapshots=True,
     ),
     Level(
         "repeatable-read",
-        "Serializable, but a select may miss what another transaction wrote.",
+        "Like serializable, except that a range query may miss another transaction's writes "
+        "(phantoms).",
         "Adya 1999", DATA, ("monotonic-atomic-view",), ("non-repeatable-read", "lost-update"),
         items=True,
     ),
     Level(
-        "serializable", "Transactions read what they would one after the other, in some order.",
+        "serializable", "The result is the same as if the transactions had run one at a time, in "
+        "some order.",
         "Adya 1999", DATA, ("snapshot-isolation", "repeatable-read"),
     ),
     Level(
         "strong-partition-serializable",
-        "Serializable, and each key is linearizable. Of two transactions that use a key, the one "
-        "that had ended before the other began comes first, unless both only read the same "
-        "version. A transaction uses what it wrote, and what it is known to have read.",
+        "Serializable, and each key is also linearizable. If two transactions use the same key and "
+        "one ended before the other began, the earlier one comes first, unless both only read the "
+        "same version. A transaction uses the keys that it wrote or is known to have read.",
         "Abadi 2019", DATA | KEYTIME, ("serializable",),
     ),
     Level(
         "strong-session-snapshot-isolation",
-        "Snapshot isolation, and a transaction sees what its process has done before.",
+        "Snapshot isolation, and a transaction sees the earlier transactions of the same client.",
         "Daudjee & Salem 2006", DATA | PROCESS, ("snapshot-isolation", "causal"), snapshots=True,
     ),
     Level(
-        "strong-session-serializable", "Serializable, in an order that keeps that of each process.",
+        "strong-session-serializable", "Serializable, in an order that preserves each client's "
+        "own order of transactions.",
         "Daudjee & Salem 2006", DATA | PROCESS,
         ("serializable", "strong-session-snapshot-isolation"),
     ),
     Level(
         "strong-snapshot-isolation",
-        "Snapshot isolation, and a transaction sees all that had ended before it began.",
+        "Snapshot isolation, and a transaction sees every transaction that committed before it "
+        "began.",
         "Daudjee & Salem 2006", DATA | PROCESS | REALTIME, ("strong-session-snapshot-isolation",),
         snapshots=True,
     ),
     Level(
         "strict-serializable",
-        "Serializable, in an order that keeps real time: the whole is linearizable.",
+        "Serializable, in an order that is consistent with real time, so the database as a whole "
+        "is linearizable.",
         "Herlihy & Wing 1990", DATA | PROCESS | REALTIME,
         ("strong-session-serializable", "strong-partition-serializable",
          "strong-snapshot-isolation"),

@@ -191,11 +191,14 @@ def transaction(pair: Pair, *, grouped: bool) -> Transaction:
     group, recorded = split(pair.invoke, pair.value) if grouped else (None, pair.value)
     steps = freeze(recorded) or ()
     if not isinstance(steps, tuple):
-        raise ValueError(f"operation {at}: {steps!r} is not a list of steps")
+        raise ValueError(f"operation {at}: {steps!r} is not a list of transaction steps")
     for step in steps:
         named = isinstance(step, tuple) and len(step) == 3 and (*STEPS, *ROWS).count(step[0])
         if not named or (step[0] == "delete" and step[2] is not None):
-            raise ValueError(f"operation {at}: {step!r} is not one of {_FORMS}")
+            raise ValueError(
+                f"operation {at}: {step!r} is not a valid transaction step; expected one of "
+                f"{_FORMS}"
+            )
     known = pair.done is not None and pair.done.type == "ok"
     ended = pair.done.index if pair.done is not None and known else None
     prefix = f"{spelled(group)}/" if grouped else ""
@@ -235,7 +238,7 @@ def plain(steps: Sequence[Any]) -> tuple[Any, ...]:
         return tuple(steps)
     wrong = next((what for what, _, _ in steps if what not in STEPS), None)
     if wrong is not None:
-        raise ValueError(f"{wrong!r} is not one of append, w and r")
+        raise ValueError(f"unknown transaction step {wrong!r}; expected append, w or r")
     return tuple((STEPS[what], key, value) for what, key, value in steps)
 
 
@@ -246,14 +249,19 @@ def with_nil(
     `NIL`, which nobody writes, where they read nil. `lists`: the keys that are appended to."""
     for key in lists if isinstance(initial, PerKey) else ():
         if initial.values.get(key_name(key)) not in (None, ()):
-            raise ValueError(f"--initial-per-key: {key!r} is a list, which must begin empty")
+            raise ValueError(
+                f"--initial-per-key: the key {key!r} holds a list, and lists must start empty"
+            )
     found = []
     for t in transactions:
         steps = []
         for what, key, value in t.steps:
             first = None if key in lists else initial_of(initial, key)
             if first is not None and what == "w" and value == first and not t.aborted:
-                raise Repeated(f"{told(first)} is written, the initial value: see {t.name}")
+                raise Repeated(
+                    f"a write of {told(first)} cannot be distinguished from the initial value: see "
+                    f"{t.name}"
+                )
             if first is not None and what == "r" and value in (first, None):
                 steps.append((what, key, None if value == first else NIL))
             else:
@@ -316,9 +324,15 @@ def _lists(transactions: Sequence[Transaction]) -> set[Hashable]:
             if what == "r":
                 continue
             if value is None:
-                raise ValueError(f"nil is written to {key!r}, the initial value: see {t.name}")
+                raise ValueError(
+                    f"a write of nil to {key!r} cannot be distinguished from the initial value: "
+                    f"see {t.name}"
+                )
             if kinds.setdefault(key, what) != what:
-                raise ValueError(f"{key!r} is both written and appended to: see {t.name}")
+                raise ValueError(
+                    f"the key {key!r} is used both as a register (write) and as a list (append): "
+                    f"see {t.name}"
+                )
     return {key for key, what in kinds.items() if what == "append"}
 
 
@@ -334,7 +348,10 @@ def _writers(transactions: Sequence[Transaction]) -> Writers:
             if what == "r":
                 continue
             if (key, value) in found:
-                raise Repeated(f"{value!r} is written twice to {key!r}: see {t.name}")
+                raise Repeated(
+                    f"{value!r} is written twice to {key!r}, so a read of it cannot be matched to "
+                    f"one write: see {t.name}"
+                )
             if key in last:
                 found[key, last[key]] = i, False
             found[key, value] = i, True
@@ -395,7 +412,8 @@ class _Readers:
             elif key in self._lists:
                 if not isinstance(value, tuple | NoneType):
                     raise ValueError(
-                        f"{value!r} was read from the list {key!r}: see {transaction.name}"
+                        f"a read of the list {key!r} returned {value!r}, which is not a list: see "
+                        f"{transaction.name}"
                     )
                 self._read_list(key, value or (), own.get(key, []), first)
             elif key not in own:

@@ -33,14 +33,16 @@ class Rows:
                 what == "select" or (what == "w" and value is None) for what, _, value in t.steps
             ):
                 raise ValueError(
-                    f"keys that begin with {initial} are neither deleted nor selected: see {t.name}"
+                    "delete and select steps are not supported when keys have an initial value "
+                    f"({initial}): see {t.name}"
                 )
         lists = {key for t in transactions for what, key, _ in t.steps if what == "append"}
         for t in transactions if lists else ():
             for key in (key for what, _, rows in t.steps if what == "select" for key, _ in rows):
                 if key in lists:
                     raise ValueError(
-                        f"a select found the list {key!r}, not a register: see {t.name}"
+                        f"a select step returned the list {key!r}, but select supports only "
+                        f"registers: see {t.name}"
                     )
         # Keys of which an empty list that was read is no other word for nil.
         self._empty = lists | {

@@ -64,18 +64,22 @@ def selected(asked: Any, rows: Any, group: str, *, known: bool) -> Step:
     ranges = asked if isinstance(asked, dict) else {"": asked}
     for name, its in ranges.items():
         if name not in ("keys", "values") or not _is_range(its):
-            raise ValueError(f"{its!r} is not a range of keys or values, [first, last]")
+            raise ValueError(
+                f"{its!r} is not a valid range of keys or values; expected [first, last]"
+            )
     where = Asked(Between(*(ranges.get("keys") or ())), Between(*(ranges.get("values") or ())))
     if not known:
         return "select", where._replace(group=group), ()
     if not _is_list(rows) or not all(_is_list(row) and len(row) == 2 for row in rows):
-        raise ValueError(f"{rows!r} are not rows, [[key, value], …]")
+        raise ValueError(f"{rows!r} is not a valid select result; expected [[key, value], …]")
     found = [(freeze(key), freeze(value)) for key, value in rows]
     for key, value in found:
         if not where.has_key(key) or not where.values.has(value):
-            raise ValueError(f"found {[key, value]}, but asked for {where}")
+            raise ValueError(
+                f"a select step returned the row {[key, value]}, which is outside its range {where}"
+            )
     if len(dict(found)) < len(found):
-        raise ValueError(f"found a key twice: {rows!r}")
+        raise ValueError(f"a select step returned the same key twice: {rows!r}")
     named = tuple((in_group(group, key), value) for key, value in found)
     return "select", where._replace(group=group), named
 

@@ -24,7 +24,7 @@ from harness.checkers.isolation.observed import (
 )
 from harness.history.names import client_name
 
-SENTENCE_MAX: Final = 268  # characters, if the values are short
+SENTENCE_MAX: Final = 228  # characters, if the values are short
 
 # What cycles of two transactions are called beside their names.
 COMMON: Final[Mapping[str, str]] = {
@@ -135,7 +135,10 @@ def _stale(observed: Observed, stale: Fact, back: Fact, name: Naming) -> str:
     if back.kind in (REALTIME, KEYTIME):
         return f"{missed}, which {name(writer)} had {changed} before {name(reader)} began"
     value, key = in_words(back.value), told_key(back.key)
-    return f"{missed}, which {name(writer)} {changed}, but also its {value} from {key}"
+    return (
+        f"{missed}, which {name(writer)} {changed}, but also read that transaction's {value} from "
+        f"{key}"
+    )
 
 
 def _missed(observed: Observed, fact: Fact, name: Naming) -> str:
@@ -208,7 +211,7 @@ class Missed(NamedTuple):
 
 def unexplained(reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
     """Return that no order explains some reads. `reads`: (transaction, key, value)."""
-    return f"no order explains that {_fitting(lambda name: _reads(reads, name))}"
+    return f"no transaction order explains that {_fitting(lambda name: _reads(reads, name))}"
 
 
 def missed(missing: Sequence[Missed], reads: Sequence[tuple[Transaction, Hashable, Any]]) -> str:
@@ -218,7 +221,7 @@ def missed(missing: Sequence[Missed], reads: Sequence[tuple[Transaction, Hashabl
         name = naming()
         return (
             f"{name(its.reader)} did not find {told_key(its.key)}, which {name(its.writer)} set to "
-            f"{in_words(its.value)}: no order explains that, nor does any delete"
+            f"{in_words(its.value)}: no delete or transaction order explains that"
         )
 
     def tell(name: Naming) -> list[str]:
@@ -227,7 +230,7 @@ def missed(missing: Sequence[Missed], reads: Sequence[tuple[Transaction, Hashabl
             *_reads(reads, name),
         ]
 
-    return f"no order explains that {_fitting(tell)}"
+    return f"no transaction order explains that {_fitting(tell)}"
 
 
 def _reads(reads: Sequence[tuple[Transaction, Hashable, Any]], name: Naming) -> list[str]:
@@ -242,7 +245,7 @@ def _reads(reads: Sequence[tuple[Transaction, Hashable, Any]], name: Naming) -> 
 def _seen(value: Any) -> str:
     """Return what was read; of a list, its last element."""
     return (
-        f"a list up to {in_words(value[-1])}"
+        f"a list ending in {in_words(value[-1])}"
         if isinstance(value, tuple) and value
         else in_words(value)
     )
@@ -280,12 +283,12 @@ _SAID: Final[Mapping[str, str]] = {
     "duplicate-elements": "{who} read {key} with {0} in it twice",
     "cyclic-versions": "{who} appended {0} to {key} before {1}, but {other} read {1} there without "
     "{0} before it",
-    "G1a": "{who} read {0} from {key}, which was aborted: {other} had written it",
-    "G1b": "{who} read {0} from {key}, which {other} wrote before {1}",
-    "dirty-update": "{who} read {key} with {1} behind {0}, which was aborted: {other} had "
-    "appended it",
+    "G1a": "{who} read {0} from {key}, which {other} wrote in an aborted transaction",
+    "G1b": "{who} read {0} from {key}, an intermediate value that {other} wrote before {1}",
+    "dirty-update": "{who} read {key} with {1} after {0}, which {other} appended in an aborted "
+    "transaction",
     "incompatible-order": "{who} read {key} with {0} as element {2}, where {other} read {1}",
-    "future-read": "{who} read {0} from {key} before it wrote it",
+    "future-read": "{who} read {0} from {key} before writing that value itself",
     "internal": "{who} read {1} from {key} after it had written {0}",
     "non-repeatable-read": "{who} read {0} and then {1} from {key}, which it had not changed",
     "lost-update": "{who} and {other} both read {0} from {key}, and set it to {1} and {2}",
@@ -295,8 +298,9 @@ _OF_DELETES: Final[Mapping[str, str]] = {
     "internal": "{who} read {1} from {key} after it had deleted it",
 }
 _OF_LISTS: Final[Mapping[str, str]] = {
-    "internal": "{who} read {key} with {1} right behind its own {0}, where it had not appended it",
+    "internal": "{who} read {key} with {1} directly after its own {0}, although it had not "
+    "appended {1} there",
     "non-repeatable-read": "{who} read {key} first with {0}, and then with {1} in its place",
-    "lost-update": "{who} appended {1} to {key}, and {other} appended {2}: each read it without "
-    "the other's",
+    "lost-update": "{who} appended {1} to {key}, and {other} appended {2}: each read the list "
+    "without the other's element",
 }

@@ -24,7 +24,10 @@ class Table:
     def __init__(self, initial: Hashable = None) -> None:
         """Raises ValueError where keys begin with a value."""
         if initial is not None:
-            raise ValueError(f"keys that begin with {initial} are neither deleted nor selected")
+            raise ValueError(
+                "delete and select steps are not supported when keys have an initial value "
+                f"({initial})"
+            )
 
     def init(self) -> frozenset[Any]:
         return frozenset()

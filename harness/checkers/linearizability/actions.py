@@ -22,7 +22,7 @@ PAST: Final = {
     "write": "wrote", "put": "put", "get": "got", "append": "appended", "add": "added",
     "remove": "removed", "enqueue": "enqueued", "dequeue": "dequeued", "push": "pushed",
     "pop": "popped", "insert": "inserted", "acquire": "acquired", "release": "released",
-    "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the end of",
+    "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the expiry of",
     "remove-min": "removed", "pop-min": "popped", "publish": "published",
 }  # fmt: skip
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})  # of what they return
@@ -73,7 +73,9 @@ def brief(state: Any) -> str:
             return f"[… {len(items) - 3} more, {', '.join(str(v) for v in items[-3:])}]"
         return "[" + ", ".join(brief(v) for v in items) + "]"
     text = str(state)
-    return text if len(text) <= 60 else f"{len(text)} characters that end in …{text[-40:]}"
+    return (
+        text if len(text) <= 60 else f"a string of {len(text)} characters ending in …{text[-40:]}"
+    )
 
 
 def action_text(e: Entry) -> str:
@@ -105,7 +107,9 @@ def action_text(e: Entry) -> str:
         after = asked.get("balances") or ()
         left = f", which left {' and '.join(map(str, after))}" if after else ""
         if asked["amount"] == 0:
-            return f"found too little to transfer from {between}{left.replace('left', 'had')}"
+            return (
+                f"found insufficient funds to transfer from {between}{left.replace('left', 'had')}"
+            )
         return f"transferred {asked['amount']} from {between}{left}"
     if e.f == "contains" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"found {value[0]} {'present' if value[1] else 'absent'}"
@@ -120,29 +124,33 @@ def action_text(e: Entry) -> str:
     if e.f in LOCKS and e.known and is_pair and isinstance(e.model, Lease | None):
         owner, result = value
         if e.f == "release":
-            return f"released it as owner {owner}" if result else f"was told that {owner} lacks it"
-        granted = f"acquired it for owner {owner} with token {result}"
-        return granted if result is not None else f"was refused it for owner {owner}"
+            return (
+                f"released the lock as owner {owner}"
+                if result
+                else f"failed to release the lock as owner {owner}"
+            )
+        granted = f"acquired the lock for owner {owner} with token {result}"
+        return granted if result is not None else f"failed to acquire the lock for owner {owner}"
     if e.f == "expire" and is_pair:
         if isinstance(e.model, Lease):
-            return f"saw the lease of owner {value[0]} end"
+            return f"saw the lease of owner {value[0]} expire"
         return f"saw {value[0]} expire"
     if e.f == "expire" and value is None:
-        return "saw it expire"
+        return "saw the value expire"
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"pushed {value[0]} (length {value[1]})"
     verb = PAST.get(e.f, e.f)
     if value is None and e.f in LOCKS:
         return verb
     if value is None and not e.known and e.f in REMOVALS:
-        return f"{verb} something"
+        return f"{verb} an unknown value"
     return f"{verb} {brief(value)}"
 
 
 def _result(f: str, result: Any) -> str:
     """Return what else an operation was answered. Whether it changed anything is a boolean."""
     if isinstance(result, bool):
-        return "" if result else f", which was {'gone' if f == 'remove' else 'there'} already"
+        return "" if result else f", which was already {'absent' if f == 'remove' else 'present'}"
     return "" if result is None else f" (result {result})"
 
 

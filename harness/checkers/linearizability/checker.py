@@ -172,7 +172,10 @@ def if_observed(
         for row in range(len(columns))
     ):
         return verdict
-    why = "no operation returned anything that another one had written"
+    why = (
+        "no operation observed the effect of a write, so the run could not have detected a "
+        "violation"
+    )
     return Verdict(valid=UNKNOWN, why=why, evidence=verdict.evidence)
 
 
@@ -244,7 +247,7 @@ def check_columns(
         return Verdict(valid=False, why=found[0].sentence, evidence=evidence)
     if undecided:
         how = sorted({outcomes[k].how for k in undecided})
-        reasons = [f"budget of {h} spent" if h in BUDGETS else h for h in how]
+        reasons = [f"the checker exceeded its {h} budget" if h in BUDGETS else h for h in how]
         first = undecided[:HARD_KEYS_MAX]
         hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
         evidence["hard"] = hard
@@ -258,7 +261,11 @@ def check_columns(
             ),
         )
     if all(ret == OPEN for ret in columns.ret):
-        return Verdict(valid=UNKNOWN, why="no operation completed", evidence=evidence)
+        return Verdict(
+            valid=UNKNOWN,
+            why="no operation completed successfully, so there is nothing to check",
+            evidence=evidence,
+        )
     several = evidence["keys"]
     return Verdict(
         valid=True,
@@ -272,7 +279,7 @@ def _without_witness(error: BaseException) -> str:
     """Return why an invalid verdict has no counterexample. The search has decided, so the verdict
     stands."""
     if isinstance(error, Spent):
-        return f"the budget of {error} was spent before there was a counterexample"
+        return f"the checker exceeded its {error} budget before it could extract a counterexample"
     _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
     return NOT_EXTRACTED
 

@@ -54,7 +54,7 @@ class Explanation:
 
     def _line(self, e: Entry) -> str:
         if e.pair is None or e.pair.type != "ok":
-            return f"from {self.call_time(e)}: {clause(e)}, any time later or never"
+            return f"from {self.call_time(e)}: {clause(e)}, with unknown outcome"
         return f"{self.call_time(e)} to {self.return_time(e)}: {clause(e)}"
 
     def call_time(self, e: Entry) -> str:

@@ -34,8 +34,8 @@ def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[st
 
 def hardness_words(hard: dict[str, Any]) -> str:
     """Return `hardness` in words: `200 operations, 14 concurrent, 9 of unknown outcome; …`."""
-    unknown = f", {hard['unknown']} of unknown outcome" if hard["unknown"] else ""
+    unknown = f", {hard['unknown']} with unknown outcome" if hard["unknown"] else ""
     return (
-        f"{hard['operations']} operations, {hard['at_once']} concurrent{unknown}; a linearization "
-        f"was found for the first {hard['explained']} that completed"
+        f"{hard['operations']} operations, up to {hard['at_once']} concurrent{unknown}; a "
+        f"linearization was found for the first {hard['explained']} completed operations"
     )

@@ -119,12 +119,12 @@ def _step(model: Model, state: Any, e: Entry) -> Any:
 def _why(model: Model, state: Any, e: Entry) -> str:
     versions = model.versions(e.f, e.value, e.known) if isinstance(model, Versioned) else None
     if versions is None or versions[0] is ANY:
-        return f"it does not fit the state {told(model, state)}"
+        return f"the operation is impossible in the state {told(model, state)}"
     required = versions[0]
     if isinstance(required, AllBut):
-        return f"it requires another state than {told(model, required.state)}"
+        return f"the operation requires a state other than {told(model, required.state)}"
     if isinstance(required, Marker) and required is not OTHER:
-        return "no state allows it"
+        return "the operation is impossible in every state"
     if isinstance(required, tuple | frozenset) and isinstance(state, tuple | frozenset):
         return _differ(required, state)
     return f"the state would have to be {told(model, required)}, but is {told(model, state)}"
@@ -136,15 +136,15 @@ def _differ(required: Any, state: Any) -> str:
     absent = [v for v in required if v not in state]
     lacks = [v for v in state if v not in required]
     if absent:
-        return f"{_told_values(absent[:3])} is not there"
+        return f"the state does not contain {_told_values(absent[:3])}"
     if lacks:
-        return f"it lacks {_told_values(lacks[:3])}"
-    return f"the order is {_told_values(state)}"
+        return f"the result is missing {_told_values(lacks[:3])}"
+    return f"the elements are in the order {_told_values(state)}"
 
 
 def told(model: Model, state: Any) -> str:
     if state is OTHER:
-        return "something else"
+        return "some other value"
     if isinstance(model, Worded):
         return model.told(state)
     return _told_values(state) if isinstance(state, tuple) else brief(state)

@@ -176,14 +176,19 @@ def test_a_table_with_keys_is_explained_and_drawn(
     assert run_command(arguments) == 1
     out = capsys.readouterr().out
     assert "1 acknowledged element is lost: key k: element 2" in out
-    assert "0.012 s to 0.014 s: process bob read 1 element, without 2" in out
+    assert "0.012 s to 0.014 s: client bob read 1 element, without 2" in out
     assert "read 1 element, without 2" in page.read_text()
 
 
 @pytest.mark.parametrize(
     ("model", "f", "result", "message"),
     [
-        ("g-set", "remove", [1], "operation 0, remove 1: the model has only add, broadcast and"),
+        (
+            "g-set",
+            "remove",
+            [1],
+            "operation 0, remove 1: the model has only the operations add, broadcast and",
+        ),
         ("g-set", "add", 3, "operation 4, read 3: a read of a set must return a list"),
         ("pn-counter", "add", 2.5, "the values of a counter must be integers"),
     ],

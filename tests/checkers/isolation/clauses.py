@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from harness.history import Op
 from tests.checkers.isolation.rows import within
 
-NAME = r"(?:process \d+ \()?event (\d+)(?:(?:, [\d.]+ s)?\))?"
+NAME = r"(?:client \d+ \()?event (\d+)(?:(?:, [\d.]+ s)?\))?"
 OPERATION = r"client \d+'s \[[^(]*\] \(event (\d+)\)"
 Step = Sequence[Any]
 
@@ -90,7 +90,7 @@ class Clauses:
         """Check each clause of a sentence."""
         for process, event in re.findall(r"client (\d+) \(event (\d+)", sentence):
             assert self._all[int(event)].process == int(process)
-        reads = sentence.removeprefix("no order explains that ")
+        reads = sentence.removeprefix("no transaction order explains that ")
         for clause in reads.split("; "):
             if re.fullmatch(r"and \d+ more", clause):
                 continue
@@ -117,17 +117,17 @@ class Clauses:
     def _is_reason(self, one: Did, other: Did, reason: str) -> bool:
         """Whether the reason for an edge of a long causal cycle between two operations holds."""
         ((_, key, first),), ((_, other_key, second),) = one.steps, other.steps
-        if reason == "that is the order of their process":
+        if reason == "the same client executed them in that order":
             return _precedes(one, other, in_process=True)
         if key != other_key:
             return False
-        if reason.startswith(("it wrote the ", "the second ")):
+        if reason.startswith(("the first wrote the ", "the second ")):
             return bool(one.wrote(key)) and _read(other, key, first)
-        if reason.endswith(", without what the second wrote"):
+        if reason.endswith(", missing the write of the second"):
             return _list(one, key, second, other)
         if not (one.wrote(key) and other.wrote(key)):
             return False
-        if match := re.match(f"both wrote {key}, and {OPERATION}, to which the first", reason):
+        if match := re.match(f"both wrote {key}, and {OPERATION} read the value of the", reason):
             return _read(self.at(match[1]), key, second)
         return self.anybody(lambda seen: _has_order(seen, first, second), key)
 
@@ -209,7 +209,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T deleted K, which T did not find": lambda _, a, k, b: (
         None in a.wrote(k) and None in b.read(k)
     ),
-    "T did not find K, which T set to V: no order explains that, nor does any delete": (
+    "T did not find K, which T set to V: no delete or transaction order explains that": (
         lambda _, a, k, b, v: None in a.read(k) and v in b.wrote(k)
     ),
     "T did not find K": lambda _, a, k: None in a.read(k),
@@ -220,8 +220,10 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T read V from K, which T had deleted before T began": lambda _, a, v, k, b, c: (
         _register(a, v, k, b, None) and _precedes(b, a, in_process=False) and a == c
     ),
-    "T read V from K, which T deleted, but also its V from K": lambda _, a, v, k, b, x, j: (
-        _register(a, v, k, b, None) and x in b.wrote(j) and _read(a, j, x)
+    "T read V from K, which T deleted, but also read that transaction's V from K": (
+        lambda _, a, v, k, b, x, j: (
+            _register(a, v, k, b, None) and x in b.wrote(j) and _read(a, j, x)
+        )
     ),
     "T came before T in the same session": lambda _, a, b: _precedes(a, b, in_process=True),
     "T and T both wrote K": lambda _, a, b, k: bool(a.wrote(k) and b.wrote(k)),
@@ -257,11 +259,13 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T read K without V, which T had appended before T began": lambda _, a, k, w, b, c: (
         _list(a, k, w, b) and _precedes(b, a, in_process=False) and a == c
     ),
-    "T read V from K, which T set to V, but also its V from K": lambda _, a, v, k, b, w, x, j: (
-        _register(a, v, k, b, w) and x in b.wrote(j) and _read(a, j, x)
+    "T read V from K, which T set to V, but also read that transaction's V from K": (
+        lambda _, a, v, k, b, w, x, j: (
+            _register(a, v, k, b, w) and x in b.wrote(j) and _read(a, j, x)
+        )
     ),
-    "T read K without V, which T appended, but also its V from K": lambda _, a, k, w, b, x, j: (
-        _list(a, k, w, b) and x in b.wrote(j) and _read(a, j, x)
+    "T read K without V, which T appended, but also read that transaction's V from K": (
+        lambda _, a, k, w, b, x, j: _list(a, k, w, b) and x in b.wrote(j) and _read(a, j, x)
     ),
     # what is no cycle
     "T read V from K, which was never written": lambda c, a, v, k: (
@@ -275,13 +279,15 @@ FORMS: Mapping[str, Callable[..., bool]] = {
             and any(_has_order(seen, w, v) for seen in b.read(k))
         )
     ),
-    "T read V from K, which was aborted: T had written it": lambda _, a, v, k, b: (
+    "T read V from K, which T wrote in an aborted transaction": lambda _, a, v, k, b: (
         _read(a, k, v) and _aborted(b, k, v)
     ),
-    "T read K with V behind V, which was aborted: T had appended it": lambda _, a, k, w, v, b: (
-        any(_has_order(seen, v, w) and w in seen for seen in a.read(k)) and _aborted(b, k, v)
+    "T read K with V after V, which T appended in an aborted transaction": (
+        lambda _, a, k, w, v, b: (
+            any(_has_order(seen, v, w) and w in seen for seen in a.read(k)) and _aborted(b, k, v)
+        )
     ),
-    "T read V from K, which T wrote before V": lambda _, a, v, k, b, w: (
+    "T read V from K, an intermediate value that T wrote before V": lambda _, a, v, k, b, w: (
         _read(a, k, v) and _wrote_in_turn(b, k, v, w)
     ),
     "T read K with V as element V, where T read V": lambda _, a, k, v, at, b, w: (
@@ -289,7 +295,7 @@ FORMS: Mapping[str, Callable[..., bool]] = {
         and any(seen[at - 1 : at] == [v] for seen in a.read(k))
         and any(seen[at - 1 : at] == [w] for seen in b.read(k))
     ),
-    "T read V from K before it wrote it": lambda _, a, v, k: any(
+    "T read V from K before writing that value itself": lambda _, a, v, k: any(
         _sees(read[2], v) and write[0] != "r" and (read[1], *write[1:]) == (k, k, v)
         for read, write in combinations(a.steps, 2)
         if read[0] == "r"
@@ -315,9 +321,10 @@ FORMS: Mapping[str, Callable[..., bool]] = {
         [*write] == ["append", k, v] and read[:2] == ["r", k] and not _sees(read[2], v)
         for write, read in combinations(map(list, a.steps), 2)
     ),
-    "T read K with V right behind its own V, where it had not appended it": (
-        lambda _, a, k, w, v: (
-            any((v, w) in pairwise(seen) for seen in a.read(k))
+    "T read K with V directly after its own V, although it had not appended V there": (
+        lambda _, a, k, w, v, again: (
+            again == w
+            and any((v, w) in pairwise(seen) for seen in a.read(k))
             and _steps_in_turn(a, ("append", k, v), ("r", k, next(s for s in a.read(k) if w in s)))
         )
     ),
@@ -330,12 +337,12 @@ FORMS: Mapping[str, Callable[..., bool]] = {
     "T read K first with V, and then with V in its place": lambda _, a, k, v, w: _read_in_turn(
         a, k, lambda one, other: other[one.index(v)] == w != v
     ),
-    "T appended V to K, and T appended V: each read it without the other's": (
+    "T appended V to K, and T appended V: each read the list without the other's element": (
         lambda _, a, v, k, b, w: (
             v in a.wrote(k) and w in b.wrote(k) and _lacked(a, k, w) and _lacked(b, k, v)
         )
     ),
     # what no order explains
     "T read V from K": lambda _, a, v, k: _read(a, k, v),
-    "T read a list up to V from K": lambda _, a, v, k: _read(a, k, v),
+    "T read a list ending in V from K": lambda _, a, v, k: _read(a, k, v),
 }

@@ -144,7 +144,10 @@ def test_a_failed_write_must_not_be_read_and_an_unknown_one_may_be() -> None:
     sessions = [[[(W, "x", 1)]], [[(R, "x", 1)]]]
     assert valid_at(pairs(*sessions, kinds={(0, 0): "fail"})) == DIRTY
     why = isolation.check(pairs(*sessions, kinds={(0, 0): "fail"}), "causal").why
-    assert "(G1a, aborted read): client 1 (event 2) read 1 from x, which was aborted" in why
+    assert (
+        "(G1a, aborted read): client 1 (event 2) read 1 from x, "
+        "which client 0 (event 0) wrote in an aborted" in why
+    )
     assert valid_at(pairs(*sessions, kinds={(0, 0): "info"})) == ALL
 
 
@@ -164,7 +167,7 @@ def test_a_cycle_is_explained() -> None:
     verdict = isolation.check(made, "read-atomic")
     assert verdict.why.startswith(
         "not read-atomic (G-single, read skew): client 1 (event 2) read nothing from y, which "
-        "client 0 (event 0) set to 1, but also its 1 from x"
+        "client 0 (event 0) set to 1, but also read that transaction's 1 from x"
     )
     first, second = verdict.evidence["cycle"]
     assert first == {
@@ -253,11 +256,15 @@ def test_known_verdict(case: dict) -> None:
     ("name", "text", "why"),
     [
         ("awdit", "w x 1\nq x 1\n", "a.txt:2: expected 'r KEY VALUE'"),
-        ("awdit", "=====\n", "a.txt: no transactions"),
+        ("awdit", "=====\n", "a.txt: the file contains no transactions"),
         ("plume", "w(1,2,3)\n", "a.txt:1: expected 'r(KEY,VALUE,SESSION,TRANSACTION)'"),
-        ("plume", "", "a.txt: no transactions"),
-        ("edn", "{:process 0 :type :invoke :value [[:append 1 nil]]}", "nil is written to 1"),
-        ("edn", "{:process 0 :type :invoke :value [[:w 1 2] [:append 1 3]]}", "1 is both written"),
+        ("plume", "", "a.txt: the file contains no transactions"),
+        ("edn", "{:process 0 :type :invoke :value [[:append 1 nil]]}", "a write of nil to 1"),
+        (
+            "edn",
+            "{:process 0 :type :invoke :value [[:w 1 2] [:append 1 3]]}",
+            "1 is used both as a register",
+        ),
     ],
 )
 def test_a_malformed_history_is_an_error_that_names_its_place(
@@ -432,7 +439,7 @@ def test_check_judges_an_isolation_level(
     assert run_command([*command, "serializable"]) == 0
     assert "4 transactions satisfy serializable" in capsys.readouterr().out
     assert run_command([*command, "register"]) == 254
-    assert "the file has no real-time order" in capsys.readouterr().err
+    assert "needs the real-time order of operations" in capsys.readouterr().err
 
 
 def test_writes_that_ended_in_another_order_than_they_took_effect() -> None:
@@ -489,7 +496,9 @@ def test_an_undecided_level_says_how_many_orders_are_open() -> None:
     assert levels.holds("serializable", 1000) == "unknown"
     why = levels._contradictions["serializable"].undecided
     open_pairs = re.fullmatch(
-        r"not decided: (\d+) pairs of transactions may have either order", why
+        r"not decided: the search reached its limit "
+        r"with the order of (\d+) pairs of transactions unresolved",
+        why,
     )
     assert open_pairs
     assert 0 < int(open_pairs[1]) <= 200 * 199 / 2

@@ -229,4 +229,6 @@ def test_many_intermediate_reads_of_one_transaction_are_told() -> None:
     writer = [[W, key, value] for key in KEYS for value in (1, 2, 3)]
     made = history(in_turn((0, writer), (1, [[R, key, 2] for key in KEYS])))
     why = Levels(made.pairs()).named("read-committed").why
-    assert why.endswith("read 2 from key 0, which client 0 (event 0) wrote before 3")
+    assert why.endswith(
+        "read 2 from key 0, an intermediate value that client 0 (event 0) wrote before 3"
+    )

@@ -69,7 +69,7 @@ def test_both_checkers_judge_alike(
 
 def test_a_number_that_is_read_from_a_list_is_named(tmp_path: Path) -> None:
     path, _ = written(tmp_path, [("info", [[A, 1, 7]]), ("ok", [[R, 1, 7]])])
-    with pytest.raises(UsageError, match="7 was read from the list 1: see client 1"):
+    with pytest.raises(UsageError, match="list 1 returned 7, which is not a list: see client 1"):
         check_file(path, Reading(model="serializable"))
 
 
@@ -117,7 +117,7 @@ def test_zero_is_initial_only_for_keys_to_which_nobody_writes_it(tmp_path: Path)
     path.write_text("w(1,0,0,0)\nw(11,5,0,0)\nr(1,0,1,1)\nr(11,0,1,1)\n")
     why = check_file(path, Reading(model="read-atomic", format_name="plume")).verdict.why
     assert "read nothing from key 11" in why
-    assert "but also its 0 from key 1" in why
+    assert "but also read that transaction's 0 from key 1" in why
 
 
 @pytest.mark.parametrize("seen", [1, 1.5])  # fractions are left to the reader in Python

@@ -230,18 +230,18 @@ def test_no_initial_value_is_advised_where_none_can_be(
 @pytest.mark.parametrize(
     ("step", "error"),
     [
-        (["delete", 1, 5], "is not one of"),
-        (["select", {"key": [1, 2]}, NONE], "is not a range of keys or values"),
-        (["select", {"keys": [1]}, NONE], "is not a range of keys or values"),
-        (["select", {"keys": ["a", "b"]}, NONE], "is not a range of keys or values"),
-        (["select", {"keys": [1, 2]}, [[3, 1]]], "asked for keys 1 to 2"),
-        (["select", {}, [[3, 1], [3, 1]]], "found a key twice"),
-        (["select", {}, [3]], "are not rows"),
-        (["select", 5, NONE], "is not a range of keys or values"),
-        (["select", [["keys", [1, 2]]], NONE], "is not a range of keys or values"),
-        (["select", {"keys": [True, 2]}, NONE], "is not a range of keys or values"),
-        (["select", {}, None], "are not rows"),
-        (["select", {}, {"3": 10}], "are not rows"),
+        (["delete", 1, 5], "is not a valid transaction step"),
+        (["select", {"key": [1, 2]}, NONE], "is not a valid range of keys or values"),
+        (["select", {"keys": [1]}, NONE], "is not a valid range of keys or values"),
+        (["select", {"keys": ["a", "b"]}, NONE], "is not a valid range of keys or values"),
+        (["select", {"keys": [1, 2]}, [[3, 1]]], "outside its range keys 1 to 2"),
+        (["select", {}, [[3, 1], [3, 1]]], "returned the same key twice"),
+        (["select", {}, [3]], "is not a valid select result"),
+        (["select", 5, NONE], "is not a valid range of keys or values"),
+        (["select", [["keys", [1, 2]]], NONE], "is not a valid range of keys or values"),
+        (["select", {"keys": [True, 2]}, NONE], "is not a valid range of keys or values"),
+        (["select", {}, None], "is not a valid select result"),
+        (["select", {}, {"3": 10}], "is not a valid select result"),
     ],
 )
 def test_a_malformed_step_is_named(
@@ -259,13 +259,13 @@ def test_a_malformed_step_is_named(
 
 def test_a_select_that_found_a_list_is_named() -> None:
     made = sessions([0, ["append", 1, 3]], [1, ["select", {}, [[1, [3]]]]])
-    with pytest.raises(ValueError, match=r"found the list 1, .* \(event 2\)"):
+    with pytest.raises(ValueError, match=r"returned the list 1, .* \(event 2\)"):
         isolation.check(made, "serializable")
 
 
 @pytest.mark.parametrize("step", [["w", 1, None], REMOVE, ["select", {}, NONE]])
 def test_keys_that_begin_with_a_value_are_never_missing(step: Any) -> None:
-    with pytest.raises(ValueError, match="begin with 0 are neither deleted nor selected"):
+    with pytest.raises(ValueError, match="not supported when keys have an initial value \\(0\\)"):
         Levels(sessions([0, step]).pairs(), 0)
 
 

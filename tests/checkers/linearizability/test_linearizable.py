@@ -224,7 +224,10 @@ def test_undecided_keys_are_described() -> None:
     assert hard["unknown"] == 1
     assert hard["spent"] == "configurations"
     assert 0 < hard["explained"] < 73
-    assert "configurations spent; 74 operations, 70 concurrent, 1 of unknown outcome" in verdict.why
+    assert (
+        "configurations budget; 74 operations, up to 70 concurrent, 1 with unknown outcome"
+        in verdict.why
+    )
 
 
 def test_one_hard_key_does_not_hide_an_easy_violation() -> None:

@@ -69,7 +69,7 @@ def test_a_witness_has_nothing_of_other_keys() -> None:
         ops.append(Op(len(ops), len(ops), "ok", 0, f, [words, reply]))
     (witness,) = witnesses(check(History(ops), CommandModel()).evidence)
     assert list(witness.operations) == [0, 2, len(ops) - 2]
-    assert witness.orders[0].next[0]["why"] == "it does not fit the state b: 1"
+    assert witness.orders[0].next[0]["why"] == "the operation is impossible in the state b: 1"
 
 
 def test_a_key_is_the_same_however_an_operation_names_it() -> None:

@@ -199,6 +199,6 @@ def test_a_monotonic_clock_that_faults_can_not_reach_is_reported(tmp_path: Path,
     ran = harness(tmp_path, "--nodes", "1", "--binary", str(server(name)), "--nemesis",
                   "clock-drift", "--workload", "ttl", "--time-limit", "2", "--interval", "0.5",
                   "--seed", "1")  # fmt: skip
-    warning = "clock-drift reached only the wall clock of n1"
+    warning = "clock-drift affected only the wall clock of n1"
     for text in (ran.out, str(ran.results["warnings"]), (ran.folder / "report.html").read_text()):
         assert (warning in re.sub(r"<[^>]*>", "", " ".join(text.split()))) == reads_counter
