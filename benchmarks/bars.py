@@ -30,8 +30,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-# Ratios, each with the release or commit that had it, by `python benchmarks/bars.py --rounds 15`. The Python
-# of an earlier release can run this file, too, with `--only`, as parts import what they measure.
+# Ratios by `python benchmarks/bars.py --rounds 15`, each with the release or commit that had it.
+# An earlier release can run this file too, with `--only`, because each part imports its own code.
 FIGURES = {
     "GET": (1.1, "d13a406"),
     "SET": (2.5, "d13a406"),
