@@ -10,7 +10,7 @@ The steps communicate through files, so each can be repeated alone.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from harness.checkers.claims.promises import applicable
@@ -58,10 +58,12 @@ def run(
     trace: bool = False,
     listeners: Sequence[Listener] = (),
     phases: Sequence[Phase] | None = None,
+    before_checking: Callable[[], None] = lambda: None,
 ) -> Results:
     """Execute, judge and report. Raises `HarnessError`; raises `KeyboardInterrupt` only after
     everything was stopped, and what had been recorded was judged and reported. One that comes while
-    this is done ends it: the history can be judged again."""
+    this is done ends it: the history can be judged again. `before_checking` is called once the
+    run has stopped, and may raise `KeyboardInterrupt` to skip the checks."""
     try:
         execute(
             spec, folder, plan=plan, password=password, say=say, trace=trace,
@@ -70,15 +72,15 @@ def run(
     except KeyboardInterrupt:
         if folder.history.exists():
             with contextlib.suppress(HarnessError, *UNFIT):
-                _judge_and_report(folder)
+                _judge_and_report(folder, say, before_checking)
         raise
-    return _judge_and_report(folder, say)
+    return _judge_and_report(folder, say, before_checking)
 
 
-def _judge_and_report(folder: Run, say: Notify = lambda text: None) -> Results:
+def _judge_and_report(folder: Run, say: Notify, before_checking: Callable[[], None]) -> Results:
     try:
-        say("checking the history")
-        judged = judge(folder)
+        before_checking()
+        judged = judge(folder, say)
         say("writing the report")
         report(judged)
     except BaseException:
@@ -124,18 +126,19 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
     folder.write_hashes(Hashes(history=history_hash(folder.history), trace=trace, events=events))
 
 
-def judge(folder: Run) -> Judged:
+def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
     """Judge a run by the files it left, and write results.json. Raises `HistoryError`."""
-    judged = _judged(folder)
+    judged = _judged(folder, say)
     folder.write_results(judged.results)
     return judged
 
 
-def _judged(folder: Run) -> Judged:
+def _judged(folder: Run, say: Notify) -> Judged:
+    say("reading the history")
     record = whole(folder.read_record())
     recorded, warnings = _recorded(folder, record)
     workload = workload_of(record)
-    results = judge_recorded(recorded, applicable(record, recorded), workload, warnings)
+    results = judge_recorded(recorded, applicable(record, recorded), workload, warnings, say)
     return Judged(folder, record, recorded, results, workload)
 
 
@@ -155,11 +158,11 @@ def judged_before(folder: Run) -> Judged:
     return Judged(folder, record, _recorded(folder, record)[0], results, workload_of(record))
 
 
-def judge_again(folder: Run) -> Judged:
+def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
     """Judge a run that the user named, whose folder may be read-only. Raises `UsageError` if its
     history can't be read or is of another workload."""
     try:
-        judged = _judged(folder)
+        judged = _judged(folder, say)
     except HistoryError as e:
         raise UsageError(str(e)) from e
     except UNFIT as e:

@@ -286,7 +286,7 @@ def test_a_verdict_that_is_interrupted_is_not_begun_again(
     """On a long run it would keep who wants to end it waiting for minutes."""
     begun: list[Run] = []
 
-    def judge(folder: Run) -> None:
+    def judge(folder: Run, say: object) -> None:
         begun.append(folder)
         raise KeyboardInterrupt
 

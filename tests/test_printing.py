@@ -173,4 +173,6 @@ def test_the_progress_line_is_erased_with_colours_and_without(tmp_path: Path, en
     written = on_a_terminal(program, tmp_path, **env)
     assert written.startswith("\r\x1b[2Kstarting 3 nodes")
     assert bool(CODES.search(written)) == (not env)
-    assert rows(CODES.sub("", written))[0].startswith("valid  redis-model register")
+    shown = rows(CODES.sub("", written))
+    assert shown[0].startswith("tested    ")
+    assert shown[shown.index("=" * 80) + 1].startswith("valid     redis-model register")

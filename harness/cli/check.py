@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,12 +17,13 @@ from harness.checkers.fitting import ALL, check_all, model_lines
 from harness.checkers.initial_values import read_per_key
 from harness.checkers.isolation import LEVELS
 from harness.checkers.orders import orders
-from harness.cli.check_output import Row, failed, print_csv, print_json, print_one, print_table
+from harness.cli.check_output import Row, failed, print_csv, print_json, print_rows
 from harness.cli.completion import registered
 from harness.cli.mapping import field_options, mapping_options
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
+from harness.cli.screen import VERBOSE
 from harness.cli.text import LiveLine
-from harness.errors import HistoryError, UsageError
+from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import histories, is_run
 from harness.history.operations import History
@@ -163,6 +164,7 @@ if TYPE_CHECKING:
 @click.option(
     "--csv", "form", flag_value="csv", help="Print CSV: a header and one line per history."
 )
+@VERBOSE
 def command(
     files: tuple[Path, ...],
     model: str | None,
@@ -199,10 +201,17 @@ def command(
     if form == "csv":
         print_csv(None)
     judging = _Judging(how, report, explain=explain, several=len(found) > 1)
-    alone = len(found) == 1 and form is None
+    alone, written = len(found) == 1 and form is None, None
     with LiveLine() as live:  # one for all: where memory is scarce, there is none for more threads
-        for path in found:
-            row = judging.row(path, live, alone=alone)
+        for number, path in enumerate(found, 1):
+            live(f"checking {number} of {len(found)}: {path}" if found[1:] else f"checking {path}")
+            try:
+                row = judging.row(path, live, alone=alone)
+            except KeyboardInterrupt:
+                live("")
+                if form is None and judging.rows:
+                    print_rows(judging.rows)
+                raise Interrupted(f"interrupted while checking {path}") from None
             if form is not None:
                 (print_json if form == "json" else print_csv)(row)
         if _are_parts(judging.processes):
@@ -210,14 +219,12 @@ def command(
                 "warning: these files have different clients and look like parts of one history; "
                 "each was checked alone: pass --merge to check them together\n"
             )
-    if alone:
-        print_one(judging.rows[0])
-    elif form is None:
-        print_table(judging.rows)
-    if report is not None and how is not None:
-        from harness.report.histories import write_histories
-
-        write_histories(report, how.model, judging.shown)
+        try:
+            written = judging.write_report(live)
+        finally:  # a page that cannot be written must not hide the verdicts
+            live("")
+            if form is None:
+                print_rows(judging.rows, written)
     if junit is not None:
         from harness.report.junit import Suite, write_junit
 
@@ -268,9 +275,8 @@ class _Judging:
     def row(self, path: Path, live: LiveLine, *, alone: bool) -> Row:
         """Return the row of a history, which says so if it can't be judged: the others are judged
         all the same. `alone`: raise the `UsageError` instead."""
-        live(f"checking {path}")
         try:
-            row = self._judged(path)
+            row = self._judged(path, live)
         except UsageError as e:
             if alone:
                 raise
@@ -288,15 +294,26 @@ class _Judging:
         self.rows.append(row)
         return row
 
-    def _judged(self, path: Path) -> Row:
+    def write_report(self, live: LiveLine) -> Path | None:
+        """Write the page of `--model`, and return the path of `--report` if a page is there."""
+        if self._report is None or self._how is None:  # a run's page was written with its check
+            return None if self.rows[0].failed else self._report
+        from harness.report.histories import write_histories
+
+        live("writing the report")
+        write_histories(self._report, self._how.model, self.shown)
+        return self._report
+
+    def _judged(self, path: Path, live: LiveLine) -> Row:
         how = self._how
         if path.is_dir() and not is_run(path):
             raise UsageError(f"{path}: no history in this folder")
         if how is None:
-            run = _judged_again(path)
+            run = _judged_again(path, (lambda text: None) if self._several else live)
             if self._report is not None:
                 from harness.report.page import write_report
 
+                live("writing the report")
                 write_report(self._report, run.record, run.results, run.recorded)
             return Row(file=str(path), results=run.results, operations=len(run.recorded.pairs))
         found = (check_all if how.model == ALL else check_file)(path, how)
@@ -331,11 +348,11 @@ class _Judging:
         self.shown.append(Shown(name, verdict, some, failed=failed, orders=its))
 
 
-def _judged_again(path: Path) -> Judged:
+def _judged_again(path: Path, say: Callable[[str], None]) -> Judged:
     from harness import campaign
 
     try:
-        return campaign.judge_again(find_run(path))
+        return campaign.judge_again(find_run(path), say)
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:

@@ -7,14 +7,18 @@ import io
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import holds, witness_size, witnesses
-from harness.cli.text import COLOUR
+from harness.cli import screen
+from harness.cli.run_output import check_counts, check_lines, print_checks
+from harness.cli.screen import COLOUR, closing, copyable, paragraph
 from harness.history.record import Results
+from harness.history.sentences import counted
 from harness.printing import Styled, as_shown, echo, echo_data
 from harness.verdicts import USAGE, WORDS
 
@@ -79,15 +83,63 @@ def failed(file: str, why: str) -> Row:
     return Row(file=file, results=results, failed=True)
 
 
+def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
+    """Print the verdicts of one or several histories. `report`: the page that was written."""
+    if len(rows) > 1:
+        print_table(rows)
+    elif not screen.is_terminal():
+        print_one(rows[0])
+    else:
+        _print_details(rows[0], whole=_is_run(rows[0]))
+    if screen.is_terminal():
+        screen.show([] if report is None else copyable("report", str(report)), _closing(rows))
+
+
 def print_one(row: Row) -> None:
     """Print a line for the only FILE, and its explanation."""
     echo(row.verdict, "  ", row.file, "  ", row.why)
+    _print_details(row)
+
+
+def _is_run(row: Row) -> bool:
+    """Return whether a row has all checks of a run, rather than the verdict of one model."""
+    return len(row.results.claims) > 1
+
+
+def _print_details(row: Row, *, whole: bool = False) -> None:
+    """Print the explanation, after the checks if `--verbose` or `whole` asks for them."""
+    if screen.is_terminal():
+        is_long = len(screen.wrapped(row.why, screen.INDENT)) > screen.MAX_REASON_ROWS
+        if whole or (not row.failed and (screen.is_verbose() or is_long)):
+            screen.show(check_lines(row.results.claims))
+    elif screen.is_verbose() and not row.failed:
+        print_checks(row.results.claims)
     for line in row.explanation:
-        echo("    ", line)
+        first, *others = screen.wrapped(line, 6) if screen.is_terminal() else [line]
+        echo("    ", first)
+        for other in others:
+            echo("      ", other)
+
+
+def _closing(rows: Sequence[Row]) -> list[screen.Line]:
+    worst = max(rows, key=lambda row: ("valid", "unknown", "invalid", "error").index(row.verdict))
+    reason = worst.results.headline or worst.why
+    if len(rows) > 1:
+        first = "" if worst.verdict == "valid" else f"{worst.file}: {reason}"
+        return closing(worst.verdict, _totals(rows), first)
+    size = "" if worst.operations is None else f", {counted(worst.operations, 'operation')}"
+    counts = check_counts(worst.results.claims) if _is_run(worst) else ""
+    return closing(worst.verdict, worst.file + size, reason, counts)
+
+
+def _totals(rows: Sequence[Row]) -> str:
+    words = [row.verdict for row in rows]
+    counts = ", ".join(f"{words.count(word)} {word}" for word in dict.fromkeys(sorted(words)))
+    return f"{len(rows)} histories: {counts}"
 
 
 def print_table(rows: Sequence[Row]) -> None:
-    """Print a table of all files, then why those are not valid that are not."""
+    """Print a table of all files, then the reason for each verdict other than valid."""
     cells = [("verdict", "file", "operations", "holds", "witness")]
     cells += [
         (r.verdict, as_shown(r.file), _number(r.operations), ", ".join(r.holds), _number(r.witness))
@@ -101,15 +153,17 @@ def print_table(rows: Sequence[Row]) -> None:
         colour = COLOUR.get(row[0], "red") if n else None
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
-        if r.verdict != "valid":
+        if r.verdict != "valid" or screen.is_verbose():
+            text = r.why if r.why.startswith(f"{r.file}:") else f"{r.file}: {r.why}"
             echo()
-            echo("" if r.why.startswith(f"{r.file}:") else f"{r.file}: ", r.why)
-            for line in r.explanation:
-                echo("    ", line)
-    words = [r.verdict for r in rows]
-    counted = ", ".join(f"{words.count(word)} {word}" for word in dict.fromkeys(sorted(words)))
+            if screen.is_terminal():
+                screen.show(paragraph(Styled(r.verdict, COLOUR.get(r.verdict, "red")), text))
+            else:
+                echo(text)
+            _print_details(r)
     echo()
-    echo(f"{len(rows)} histories: {counted}")
+    if not screen.is_terminal():
+        echo(_totals(rows))
 
 
 def _number(number: int | None) -> str:

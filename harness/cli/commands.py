@@ -12,6 +12,7 @@ from collections.abc import Mapping
 import click
 
 from harness.cli.help import GroupedHelp, Row
+from harness.cli.screen import echo_prose
 from harness.cli.stdout import Lasting
 from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
 from harness.inputs import code as users_code
@@ -153,5 +154,6 @@ def run_command(args: list[str]) -> int:
 
 
 def _failed(code: int, message: str) -> int:
-    echo(f"harness: {message}", err=True)
+    # The message of an interruption ends with the command to resume, which must stay in one line.
+    (echo if code == INTERRUPTED else echo_prose)(f"harness: {message}", err=True)
     return code

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import click
 
+from harness.cli import screen
 from harness.cli.parameters import Command
+from harness.cli.text import LiveLine
 from harness.errors import UsageError
-from harness.printing import echo
+from harness.history.sentences import counted, listed
 from harness.report.overview import Test, differences, tests
 from harness.results.listing import entries
 
@@ -32,19 +34,28 @@ def command(before: Path, after: Path) -> int:
     matched by name, and their measurements are compared by the median over their runs. The exit
     code is 1 if a verdict got worse or is missing, or if a new test is not valid.
     """
-    old, new = ({test.name: test for test in _tests(path)} for path in (before, after))
+    with LiveLine() as line:
+        line("reading the results")
+        old, new = ({test.name: test for test in _tests(path)} for path in (before, after))
     if len(old) == len(new) == 1:  # two runs may be of tests with different names
         old = dict(zip(new, old.values(), strict=True))
-    worse = False
-    for name in sorted(old.keys() | new.keys()):
+    names, worse = sorted(old.keys() | new.keys()), []
+    for name in names:
         if name not in old or name not in new:
-            echo(f"{name}: only in {before if name in old else after}")
-            worse |= name in old or new[name].verdict != "valid"
-            continue
-        changed, became_worse = differences(old[name], new[name])
-        worse |= became_worse
-        echo(f"{name}: {'; '.join(changed) or 'same verdicts'}")
-    return int(worse)
+            changed = [f"only in {before if name in old else after}"]
+            is_worse = name in old or new[name].verdict != "valid"
+        else:
+            changed, is_worse = differences(old[name], new[name])
+        screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
+        worse += [name] * is_worse
+    if screen.is_terminal():
+        subject = f"{counted(len(names), 'test')} compared"
+        if worse:
+            reason = f"Worse, missing, or new and not valid: {listed(worse, 5)}."
+            screen.show(screen.closing("worse", subject, reason))
+        else:
+            screen.show(screen.closing("not worse", subject, colour="green"))
+    return int(bool(worse))
 
 
 def _tests(path: Path) -> list[Test]:

@@ -14,20 +14,18 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from harness.cli.hunt_output import HuntProgress, print_hunt
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine, shown
 from harness.errors import HarnessError, Interrupted, UsageError
-from harness.history.sentences import counted
 from harness.hunt.draws import NOWHERE, Draws
 from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers, workers
-from harness.hunt.groups import CRASHED, Group
 from harness.hunt.one import PASSWORD
-from harness.hunt.page import PAGE, write_page
-from harness.printing import Styled, echo
+from harness.hunt.page import write_page
 from harness.registry import load
 from harness.results import plan_run
 from harness.running.assembly import assemble
@@ -39,7 +37,7 @@ OWN = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
      "summary", "baseline", "allow_unknown"}
 )  # fmt: skip
-RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir"})
+RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"})
 SIMULATED: Final = "simulated"
 # Defaults for the help, of the options of `harness run` that a hunt never chooses at random.
 DEFAULTS = {
@@ -137,7 +135,7 @@ def command(
         at_once = 1  # all runs use the same servers
     with workers(at_once, scheduler) as who:
         found = _hunt(found, folder, who)
-    _print(found, folder)
+    print_hunt(found, folder)
     return found.exit_code
 
 
@@ -147,14 +145,17 @@ def _hunt(found: Found, folder: Path, who: Workers) -> Found:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with LiveLine() as line:
-            found = Hunt(found, folder, draws, _Told(line)).go(who)
-        write_page(found, folder)
+            found = Hunt(found, folder, draws, HuntProgress(line, folder)).go(who)
+            line("writing the report")
+            write_page(found, folder)
         return found
     except OSError as e:
         raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
     except KeyboardInterrupt as e:
         with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
-            write_page(begun(folder), folder)
+            found = begun(folder)
+            write_page(found, folder)
+            print_hunt(found, folder)
         again = f"harness hunt --resume {shlex.quote(shown(folder))}"
         raise Interrupted(f"interrupted; to continue, run: {again}") from e
 
@@ -222,49 +223,6 @@ def _unfinished(given: str, results: Path) -> tuple[Path, Found]:
         raise UsageError(f"--resume: no hunt found in {results / 'hunt'}")
     folder = (Path(given) if given else hunts[-1].parent).resolve()
     return folder, begun(folder)
-
-
-class _Told:
-    """Prints a line for each group, and the progress."""
-
-    def __init__(self, line: LiveLine) -> None:
-        self._line = line
-
-    def goes_on(self, found: Found, shrinking: int) -> None:
-        smaller = f"; minimizing {counted(shrinking, 'failure')}" if shrinking else ""
-        self._line(f"{_counted(found)}{smaller}")
-
-    def grouped(self, group: Group, report: Path) -> None:
-        self._line("")
-        if group.shrunk:
-            echo(f"minimal  {shown(report)}")
-        else:
-            echo(Styled("found", "red", bold=True), f"    {group.what}: {group.headline}")
-
-
-def _counted(found: Found) -> str:
-    verdicts = ", ".join(f"{count} {word}" for word, count in found.verdicts.items() if count)
-    runs = "1 run" if found.runs == 1 else f"{found.runs} runs"
-    return f"{runs} in {found.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
-
-
-def _print(found: Found, folder: Path) -> None:
-    """Print a table of the groups."""
-    rows = [("runs", "violation", "command to reproduce")]
-    rows += [(str(group.times), group.what, group.command) for group in found.groups]
-    widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
-    if found.groups:
-        echo()
-    for times, what, again in rows if found.groups else ():
-        echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
-    echo()
-    echo(_counted(found))
-    if found.crashed:
-        runs = counted(found.crashed, "run")
-        echo(f"crashed     a process exited unexpectedly in {runs}: {shown(folder / CRASHED)}")
-    if found.error:
-        echo(f"last error  {found.error}")
-    echo(f"report      {shown(folder / PAGE)}")
 
 
 def _drawn_otherwise(option: click.Parameter) -> click.Parameter:

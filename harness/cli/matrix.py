@@ -4,24 +4,26 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import click
 import msgspec
 from click.core import ParameterSource
 
+from harness.cli import screen
 from harness.cli.completion import registered, registered_list
-from harness.cli.matrix_cells import Elsewhere, Here, RunsCells
+from harness.cli.matrix_cells import Elsewhere, Ended, Here, RunsCells
 from harness.cli.matrix_state import Matrix, Progress, read_matrix, unfinished
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
-from harness.cli.text import RESULTS, shown
+from harness.cli.text import RESULTS, LiveLine, shown
 from harness.errors import Interrupted, UsageError
+from harness.history.sentences import counted
 from harness.hunt.executors import workers
-from harness.printing import echo
+from harness.printing import Styled, echo
 from harness.report.overview import grouped, table, write_overview
 from harness.results import Run, plan_run, write_json
 from harness.results.listing import FAILED, Entry, entries
@@ -30,7 +32,7 @@ from harness.verdicts import worst_code
 # Options of `harness run` that belong to the matrix.
 OWN = frozenset(
     {"target", "workload", "nemesis", "seed", "test_count", "repeat", "results_dir", "form",
-     "junit", "summary", "baseline", "allow_unknown"}
+     "junit", "summary", "baseline", "allow_unknown", "verbose"}
 )  # fmt: skip
 
 
@@ -135,7 +137,8 @@ def command(
     Prints a table of the verdicts and writes an overview page. RUN_OPTIONS are options of `harness
     run` that apply to every run. The exit code is that of the worst verdict.
     """
-    outputs.form = "line" if outputs.form == "text" else outputs.form
+    if outputs.form == "text" and not screen.is_verbose():
+        outputs.form = "brief"
     told = {name: value for name, value in given.items() if value not in (None, ())}
     if resume is not None:
         if told or file is not None or options:
@@ -156,7 +159,9 @@ def command(
     # Runs that were interrupted have been done again.
     found = [each for each in entries(folder) if each.verdict != "running"]
     write_overview(folder / "index.html", found, title=f"{len(progress.runs)} runs")
-    if outputs.form != "json":
+    if _has_screen(outputs):
+        _print_screen(found, folder, outputs)
+    elif outputs.form != "json":
         _print(found, folder)
     return worst_code(codes)
 
@@ -213,12 +218,12 @@ def _run_all(
     try:
         left = [place for place in range(len(cells)) if place not in done]
         futures = {pool.submit(run, place): place for place in left}
-        for future in as_completed(futures):
+        for future in _with_progress(futures, len(cells), quiet=not _has_screen(outputs)):
             place = futures[future]
             code, path, error = future.result()
             if path is None:
                 outputs.failed(first + place, error)
-                echo(f"error  {cells[place].name}: {error}", err=True)
+                screen.echo_prose(f"error  {cells[place].name}: {error}", err=True)
                 codes.append(code)
                 failed.append(cells[place].failed(error))
                 write_json(folder / FAILED, failed)
@@ -230,12 +235,53 @@ def _run_all(
     except KeyboardInterrupt as e:
         pool.shutdown(wait=False, cancel_futures=True)
         where.interrupt()
+        if _has_screen(outputs) and outputs.finished:
+            outputs.close(f"{len(codes)} of {len(cells)} runs finished", errors=len(failed))
         raise Interrupted(
             f"interrupted; to continue, run: harness matrix --resume {shlex.quote(shown(folder))}"
         ) from e
     finally:
         pool.shutdown()
     return codes
+
+
+def _has_screen(outputs: Outputs) -> bool:
+    return outputs.form in ("text", "brief") and screen.is_terminal()
+
+
+def _with_progress(
+    futures: Collection[Future[Ended]], total: int, *, quiet: bool
+) -> Iterator[Future[Ended]]:
+    """Yield runs as they finish. The progress line is erased while the caller prints a run."""
+    with LiveLine(quiet=quiet) as line:
+        completed = as_completed(futures)
+        for finished in range(total - len(futures), total):
+            line(f"{finished} of {counted(total, 'run')} finished")
+            future = next(completed)
+            line("")
+            yield future
+
+
+def _print_screen(found: Sequence[Entry], folder: Path, outputs: Outputs) -> None:
+    """Print the table, the first run of each kind of failure, and the verdict last."""
+    echo()
+    rows = table(found)
+    fits, figures = max(map(len, rows)) <= screen.size().columns, rows[0].index("valid")
+    for row in rows:  # in a narrow terminal, the figures go below the name of their test
+        for line in [row] if fits else [row[:figures].rstrip(), f"  {row[figures:]}"]:
+            echo(line)
+    for group in grouped(found):
+        first = group.runs[0]
+        label = Styled(first.verdict, screen.COLOUR.get(first.verdict, "red"))
+        heading = Styled(f"{group.what} ({counted(len(group.runs), 'run')})", bold=True)
+        screen.show([()], screen.paragraph(label, heading, first.why))
+        run = Run(folder / first.path)
+        if first.path and run.report.exists():
+            screen.show(screen.copyable("report", shown(run.report)))
+            screen.show(screen.copyable("again", run.read_record().command))
+    screen.show([()], screen.copyable("all runs", shown(folder / "index.html")))
+    errors = sum(each.verdict == "error" for each in found)
+    outputs.close(counted(len(found), "run"), errors=errors)
 
 
 def _print(found: Sequence[Entry], folder: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from collections.abc import Callable
@@ -15,39 +16,45 @@ import click
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.cli.text import COLOUR, print_line, print_verdict, shown
+from harness.cli import screen
+from harness.cli.run_output import links, print_line, print_verdict
+from harness.cli.screen import COLOUR, VERBOSE, closing, copyable
+from harness.cli.text import shown
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
+from harness.history.sentences import counted, listed
 from harness.history.wording import named
 from harness.inputs import code as users_code
 from harness.judging.gate import Gate, Outcome, read_baseline
-from harness.printing import echo, echo_json
+from harness.printing import command_line, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
-from harness.verdicts import PASSED, WORDS
+from harness.verdicts import INTERRUPTED, PASSED, WORDS, worst
 
-Form = Literal["text", "line", "json"]
-
+# `brief` is a matrix's form: like `line`, but with progress, and wrapped on a terminal.
+Form = Literal["text", "brief", "line", "json"]
+MAX_SEEDS = 8  # listed in the closing block of several runs
 
 OPTIONS = [
+    VERBOSE,
     click.option(
         "--allow-unknown",
         is_flag=True,
-        help="Exit with 0, not with 2, if the verdict is unknown.",
+        help="Exit with code 0 instead of 2 if the verdict is unknown.",
     ),
     click.option(
         "--baseline",
         type=click.Path(path_type=Path),
         default=None,
-        help="A TOML file of known failures, which don't count: a table [[known]] with claim, "
-        "target, workload and nemesis for each.",
+        help="TOML file of known failures that do not affect the exit code. Each [[known]] table "
+        "names a check (claim), and optionally a target, workload and nemesis.",
     ),
     click.option(
         "--junit",
         type=click.Path(path_type=Path),
         default=None,
-        help="Write JUnit XML with a test case for each judged claim.",
+        help="Write the results as JUnit XML, with one test case per check.",
     ),
     click.option(
         "--summary",
@@ -55,16 +62,16 @@ OPTIONS = [
         envvar="GITHUB_STEP_SUMMARY",
         show_envvar=True,
         default=None,
-        help="Append a table of the runs in Markdown to a file.",
+        help="Append a Markdown table of the runs to this file.",
     ),
     click.option(
         "--json",
         "form",
         flag_value="json",
-        help="Print a line of JSON for each run, and nothing else.",
+        help="Print only one line of JSON per run.",
     ),
     click.option(
-        "--quiet", "form", flag_value="line", help="Print a line for each run, and no progress."
+        "--quiet", "form", flag_value="line", help="Print one line per run and no progress."
     ),
 ]
 
@@ -94,6 +101,8 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
         except BaseException as e:
             expected = isinstance(e, HarnessError | Interrupted)
             outputs.give_up(str(e) if expected else users_code.place(e) or users_code.said(e))
+            if isinstance(e, Interrupted) and outputs.explained_interruption:
+                return INTERRUPTED  # an error line would follow the verdict, which must be last
             raise
         finally:
             outputs.end()
@@ -108,10 +117,10 @@ def _refuse_unwritable(option: str, path: Path) -> None:
     if not path.absolute().parent.is_dir():
         raise UsageError(f"{option}: no such folder: {path.parent}")
     if path.is_dir():
-        raise UsageError(f"{option} {path}: give a file, not a folder")
+        raise UsageError(f"{option} {path}: expected a file, but this is a folder")
     replaced = option == "--junit" and is_replaceable(path)
     if not os.access(path if path.exists() and not replaced else path.absolute().parent, os.W_OK):
-        raise UsageError(f"{option}: can't write {path}: Permission denied")
+        raise UsageError(f"{option}: cannot write {path}: Permission denied")
 
 
 @dataclass
@@ -128,7 +137,7 @@ class _Begun:
         return time.monotonic() - self.clock
 
     def written(self) -> Suite:
-        return self.suite or _failed(self, "it did not finish")
+        return self.suite or _failed(self, "the run did not finish")
 
 
 @dataclass
@@ -142,7 +151,8 @@ class Outputs:
     summary: Path | None = None
     gate: Gate = field(default_factory=Gate)
     finished: list[Outcome] = field(default_factory=list)
-    _results: list[Results] = field(default_factory=list)
+    explained_interruption: bool = False
+    _checked: list[tuple[Results, Run, RunRecord]] = field(default_factory=list)
     _runs: list[_Begun] = field(default_factory=list)
     _rows: int = 0
 
@@ -179,7 +189,7 @@ class Outputs:
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
         self.finished.append(outcome)
-        self._results.append(results)
+        self._checked.append((results, folder, record))
         properties = {
             "seed": str(spec.seed), "verdict": WORDS[results.valid], "report": report,
             "again": record.command, "version": record.target.version,
@@ -197,16 +207,39 @@ class Outputs:
         self._write_row(row, [*_weaker(spec.faults, results), *outcome.notes])
         if self.form == "json":
             echo_json(_document(record, results, outcome, folder))
-            return outcome
-        if self.form == "line":
-            print_line(results, record)
         else:
-            print_verdict(results, folder, record)
-        for note in outcome.notes:
-            echo(f"  known     {note}")
-        if outcome.known and outcome.code != PASSED:
-            echo(f"  not known {outcome.headline}")
+            self._print(results, folder, record, outcome)
         return outcome
+
+    def _print(self, results: Results, folder: Run, record: RunRecord, outcome: Outcome) -> None:
+        new_failure = bool(outcome.known) and outcome.code != PASSED
+        if self.form == "text":
+            remarks = [f"Not in the baseline: {outcome.headline}"] if new_failure else []
+            if outcome.known and not new_failure:
+                remarks = ["The baseline lists every failed check, so this run passes."]
+            if len(self._checked) > 1 and screen.is_terminal():
+                echo()
+            print_verdict(results, folder, record, known=outcome.notes, remarks=remarks)
+        else:
+            print_line(results, record, wrap=self.form == "brief" and screen.is_terminal())
+            for note in outcome.notes:
+                echo(f"  known     {note}")
+        if new_failure and not (self.form == "text" and screen.is_terminal()):
+            echo(f"  not known {outcome.headline}")
+
+    def interrupted(self, folder: Run) -> Interrupted:
+        """Print the verdict on the recorded part of an interrupted run, if it has one, and return
+        the error to raise. JSON, JUnit and the summary still report the run as an error."""
+        if not folder.report.exists():
+            kept = f" before a verdict; check the history with `harness check {_quoted(folder)}`"
+            return Interrupted(f"interrupted{kept if folder.history.exists() else ''}")
+        if self.form == "text":
+            earlier = [f"Earlier runs: {self._counts()}. {self._seeds()}"] if self._checked else []
+            with contextlib.suppress(HarnessError):
+                results, record = folder.read_results(), folder.read_record()
+                print_verdict(results, folder, record, remarks=earlier, interrupted=True)
+                self.explained_interruption = screen.is_terminal()
+        return Interrupted(f"interrupted; the report of the partial run is {shown(folder.report)}")
 
     def end(self) -> None:
         """Write JUnit where only the whole of it can be written, as to a pipe."""
@@ -226,9 +259,43 @@ class Outputs:
         """Print how many runs there were of each verdict."""
         if self.form == "json":
             return
-        words = [WORDS[r.valid] for r in self._results]
-        counted = ", ".join(f"{words.count(w)} {w}" for w in COLOUR if w in words)
-        echo(f"{len(words)} runs: {counted}")
+        runs = f"{len(self._checked)} runs"
+        if self.form == "line" or not screen.is_terminal():
+            echo(f"{runs}: {self._counts()}")
+            return
+        echo()
+        self.close(runs, with_links=True)
+
+    def close(self, runs: str, *, errors: int = 0, with_links: bool = False) -> None:
+        """Print the closing block of several runs on a terminal, with the first of the worst runs.
+        `errors`: the number of runs that ended without a verdict."""
+        valid = worst(results.valid for results, _, _ in self._checked)
+        reasons = [f"{counted(errors, 'run')} ended with an error."] if errors else []
+        worst_runs = [run for run in self._checked if run[0].valid == valid and valid is not True]
+        for results, folder, record in worst_runs[:1]:
+            if with_links:
+                paths = links(folder, record)
+                screen.show(*(copyable(label, paths[label]) for label in ("report", "again")))
+            which = f"{record.spec.directory_name}, seed {record.spec.seed}"
+            reasons.append(f"First {WORDS[valid]} run ({which}): {results.headline or results.why}")
+        if len({record.spec.directory_name for _, _, record in self._checked}) == 1:
+            reasons.append(self._seeds() if len(worst_runs) > 1 else "")
+        if worst_runs and not errors and all(each.code == PASSED for each in self.finished):
+            reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
+        totals = ": ".join(filter(None, (runs, self._counts())))
+        screen.show(closing("error" if errors else WORDS[valid], totals, *reasons))
+
+    def _counts(self) -> str:
+        words = [WORDS[results.valid] for results, _, _ in self._checked]
+        return ", ".join(f"{words.count(word)} {word}" for word in COLOUR if word in words)
+
+    def _seeds(self) -> str:
+        seeds = [str(record.spec.seed) for r, _, record in self._checked if r.valid is False]
+        return f"Invalid seeds: {listed(seeds, MAX_SEEDS)}." if seeds else ""
+
+
+def _quoted(folder: Run) -> str:
+    return command_line([shown(folder.path)])
 
 
 def _failed(run: _Begun, why: str) -> Suite:

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import click
 
+from harness.cli import screen
 from harness.cli.parameters import Command
 from harness.cli.text import LiveLine
 from harness.history.record import Hashes
-from harness.hunt.replay import replay
+from harness.history.sentences import listed
+from harness.hunt.replay import Replay, replay
 from harness.printing import Styled, echo
 from harness.results import find_run
 
@@ -35,11 +37,23 @@ def command(run: Path) -> int:
         say("replaying the run")
         done = replay(find_run(run))
     for note in done.notes:
-        echo(f"note: {note}")
+        screen.echo_prose(f"note: {note}")
+    verdict, colour = ("identical", "green") if done.identical else ("different", "red")
+    if screen.is_terminal():
+        _print_differences(done)
+        where = [f"the {each.what} at line {each.line}" for each in done.differences]
+        reason = f"The replay differs from the original run in {listed(where) or 'its hashes'}."
+        reason = f"The replay matches: {_hashes(done.first)}" if done.identical else reason
+        screen.show(screen.closing(verdict, str(run), reason, colour=colour))
+    else:
+        echo(Styled(verdict, colour, bold=True), f"  {_hashes(done.first)}" * done.identical)
+        _print_differences(done)
+    return int(not done.identical)
+
+
+def _print_differences(done: Replay) -> None:
     if done.identical:
-        echo(Styled("identical", "green", bold=True), f"  {_hashes(done.first)}")
-        return 0
-    echo(Styled("different", "red", bold=True))
+        return
     echo(f"  original  {_hashes(done.first)}")
     echo(f"  replay    {_hashes(done.second)}")
     for difference in done.differences:
@@ -48,7 +62,6 @@ def command(run: Path) -> int:
             echo(f"    {line}")
         echo(Styled(f"  - {difference.first or '(end of file)'}", "red"))
         echo(Styled(f"  + {difference.second or '(end of file)'}", "green"))
-    return 1
 
 
 def _hashes(hashes: Hashes) -> str:

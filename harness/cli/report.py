@@ -31,8 +31,7 @@ def command(run: Path) -> int:
     before it wrote a report.
     """
     with LiveLine() as line:
-        line("checking the history")
-        judged = campaign.judge_again(find_run(run))
+        judged = campaign.judge_again(find_run(run), line)
         for warning in judged.results.warnings:
             line(f"warning: {warning}\n")
         line("writing the report")

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 
 from harness import campaign
 from harness.cli.completion import registered, registered_list
+from harness.cli.interrupts import Interrupts
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, Command, Number, Size, Time, Whole, tell
 from harness.cli.place import place_options
@@ -28,8 +29,8 @@ from harness.cli.servers import (
     TLS_CERT,
     USER,
 )
-from harness.cli.text import RESULTS, LiveLine, shown
-from harness.errors import Interrupted, UsageError
+from harness.cli.text import RESULTS, LiveLine
+from harness.errors import UsageError
 from harness.history.record import Results
 from harness.inputs.addresses import read
 from harness.inputs.credentials import login_of
@@ -424,7 +425,7 @@ def command(
         begun = outputs.begin(name)
         spec = make_spec(first_seed + i, **given)
         folder = plan_run(results_dir, spec.directory_name)
-        results = _run_one(spec, folder, password, trace=trace, quiet=outputs.form != "text")
+        results = _run_one(spec, folder, password, outputs, trace=trace)
         failed = outputs.add(begun, results, folder).code == FAILED
         if repeat and results.valid is False and (failed or spec.expect == "invalid"):
             break
@@ -547,14 +548,17 @@ def refuse_unused(commands: dict[str, str], nemesis: str, plan: str | None) -> N
             )
 
 
-def _run_one(spec: Spec, folder: Run, password: str | None, *, trace: bool, quiet: bool) -> Results:
+def _run_one(
+    spec: Spec, folder: Run, password: str | None, outputs: Outputs, *, trace: bool
+) -> Results:
     try:
-        with LiveLine(quiet=quiet) as line:
-            return campaign.run(spec, folder, password=password, say=line, trace=trace)
+        with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
+            results = campaign.run(
+                spec, folder, password=password, say=line, trace=trace, listeners=[ctrl_c.listen],
+                before_checking=ctrl_c.before_checking,
+            )  # fmt: skip
     except KeyboardInterrupt as e:
-        kept = ""
-        if folder.report.exists():
-            kept = f"; the report on the partial run is in {shown(folder.report)}"
-        elif folder.history.exists():
-            kept = f"; the partial history is in {shown(folder.history)}"
-        raise Interrupted(f"interrupted{kept}") from e
+        raise outputs.interrupted(folder) from e
+    if ctrl_c.count:  # pressed while the history was being checked
+        raise outputs.interrupted(folder)
+    return results

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 import click
 
+from harness.cli import screen
+from harness.cli.hunt_output import print_bug, print_selftest
 from harness.cli.parameters import SCHEDULER, Command, Time
-from harness.cli.text import RESULTS
-from harness.errors import UsageError
+from harness.cli.text import RESULTS, LiveLine
+from harness.errors import Interrupted, UsageError
 from harness.hunt.executors import workers
 from harness.hunt.lines import append, recall
 from harness.hunt.selftest import NO_BUG, Hunt, Task, chosen, hunts
 from harness.printing import echo
 
 OUTCOMES = "selftest.jsonl"
+HEADER = (
+    "| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |",
+    "|---|---|---|---|---|---|---|",
+)
 
 
 @click.command(
@@ -90,23 +97,37 @@ def command(
     folder = results_dir.resolve() / f"selftest-{target}-{seed}"
     outcomes = folder / OUTCOMES
     done = {h.bug: h for h in recall(outcomes, Hunt)} if resume else {}
+    on_terminal = screen.is_terminal()
+    print_hunt = print_bug if on_terminal else lambda hunt: echo(row(hunt))
     try:
         folder.mkdir(parents=True, exist_ok=True)
         tasks = [Task(target, b, seed, budget_s, folder) for b in wanted if b not in done]
-        echo("| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |")
-        echo("|---|---|---|---|---|---|---|")
+        for text in () if on_terminal else HEADER:
+            echo(text)
         for hunt in (h for h in done.values() if h.bug in wanted):
-            echo(row(hunt))
+            print_hunt(hunt)
         if not resume:
             outcomes.unlink(missing_ok=True)
-        with workers(at_once, scheduler) as who:
+        with workers(at_once, scheduler) as who, LiveLine() as line:
+            line(_progress(wanted, done))
             for hunt in hunts(tasks, who):
                 done[hunt.bug] = hunt
                 append(outcomes, hunt)
-                echo(row(hunt))
+                line("")
+                print_hunt(hunt)
+                line(_progress(wanted, done))
     except OSError as e:
         raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
+    except KeyboardInterrupt as e:
+        raise Interrupted("interrupted; to continue, repeat the command with --resume") from e
+    if on_terminal:
+        print_selftest(target, [done[bug] for bug in wanted])
     return int(any(done[bug].found is (bug == NO_BUG) for bug in wanted))
+
+
+def _progress(wanted: Sequence[str], done: Container[str]) -> str:
+    left = [bug for bug in wanted if bug not in done]
+    return f"fuzzing: {len(wanted) - len(left)} of {len(wanted)} done; left: {', '.join(left)}"
 
 
 def row(hunt: Hunt) -> str:

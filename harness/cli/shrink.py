@@ -6,8 +6,10 @@ from pathlib import Path
 
 import click
 
+from harness.cli import screen
 from harness.cli.parameters import SYSTEM_OPTIONS, Command
-from harness.cli.text import RESULTS, LiveLine, print_verdict
+from harness.cli.run_output import print_verdict
+from harness.cli.text import RESULTS, LiveLine
 from harness.history.sentences import counted
 from harness.hunt.shrink import Small, shrink
 from harness.printing import echo
@@ -31,6 +33,7 @@ from harness.violations import type_of
     },
 )
 @click.argument("run", type=click.Path(path_type=Path))
+@screen.VERBOSE
 @RESULTS
 def command(run: Path, results_dir: Path) -> int:
     """Minimize a failing simulated run.
@@ -43,14 +46,20 @@ def command(run: Path, results_dir: Path) -> int:
     found = find_run(run)
     folder = plan_run(results_dir, f"{found.read_record().spec.directory_name}-shrunk")
     with LiveLine() as line:
+        line("reading the run")
         done = shrink(found, folder, line)
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
-    echo(
+    screen.echo_prose(
         f"minimized in {counted(done.trials, 'attempt')}; the check {done.claim} still fails{kind}"
     )
-    echo(f"  before  {_described(done.before)}")
-    echo(f"  after   {_described(done.after)}")
-    print_verdict(done.results, folder, folder.read_record())
+    sizes = {"before": _described(done.before), "after": _described(done.after)}
+    for label, size in sizes.items():
+        if screen.is_terminal():
+            screen.show(screen.paragraph(label, size))
+        else:
+            echo(f"  {label:8}{size}")
+    remark = f"Minimized from {counted(done.before.operations, 'operation')} to {sizes['after']}."
+    print_verdict(done.results, folder, folder.read_record(), remarks=[remark])
     return 0 if done.results.valid is False else 1
 
 

@@ -41,4 +41,4 @@ class Lasting:
         except OSError as e:
             os.dup2(os.open(os.devnull, os.O_WRONLY), self._stream.fileno())
             if not isinstance(e, BrokenPipeError):
-                raise HarnessError(f"can't write what is printed: {e.strerror}") from e
+                raise HarnessError(f"cannot write to standard output: {e.strerror}") from e

@@ -1,28 +1,20 @@
-"""Printing of runs and verdicts."""
+"""The progress line, and helpers that all commands use for their output."""
 
 from __future__ import annotations
 
-import os
-import shlex
-import shutil
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from time import monotonic
 from unicodedata import combining, east_asian_width
 
 import click
 
-from harness.cli.stdout import Lasting as Lasting  # was made here
-from harness.history.record import Results, RunRecord
-from harness.history.sentences import counted
-from harness.history.wording import named
-from harness.printing import Styled, as_line, command_line, echo
-from harness.results import Run
-from harness.spec import APPLICATION
-from harness.verdicts import WORDS
-
-COLOUR = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+from harness.cli import screen
+from harness.cli.screen import COLOUR as COLOUR  # was defined here
+from harness.cli.stdout import Lasting as Lasting  # was defined here
+from harness.printing import as_line
 
 RESULTS = click.option(
     "--results",
@@ -30,30 +22,30 @@ RESULTS = click.option(
     type=click.Path(path_type=Path),
     default=Path("results"),
     show_default=True,
-    help="Folder for the files of runs.",
+    help="Folder in which run folders are created.",
 )
 
-
-TERMS = 5  # of primaries, of which it is told what was lost
 PLAIN_EVERY_S = 10.0
-QUIET_S = 2.0  # what takes less needs no word
+QUIET_S = 2.0  # a step shows its elapsed time once it has taken this long
+TICK_S = 0.5
 ERASE = "\r\x1b[2K"
+INTERRUPTED = "finishing (Ctrl-C again to quit): "
 
 
 class LiveLine:
-    """The progress line: overwritten on a terminal; elsewhere, as in the log of a CI job, a plain
-    line now and then. What stands for a while gets the seconds that it has taken so far.
+    """The progress line, as a context manager that erases the line at its end.
 
-    The code that erases it is no colour: it is written also where colours are not wanted.
-
-    It is a context manager, which removes the line at the end.
+    On a terminal the line is overwritten in place. Elsewhere, as in the log of a CI job, a plain
+    line is printed every `PLAIN_EVERY_S`. A step that takes long shows its elapsed seconds. The
+    code that erases the line is not a colour, so NO_COLOR does not affect it.
     """
 
     def __init__(self, *, quiet: bool = False) -> None:
-        self._on_terminal = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
+        self._on_terminal = screen.is_terminal(sys.stderr)
         self._quiet = quiet
         self._told = self._since = monotonic()
-        self._text = ""
+        self._text = self._prefix = ""
+        self._detail: Callable[[], str] = str
         self._lock = threading.Lock()
         # Neither an Event nor time.sleep works while a simulation runs, which has its own time.
         self._running = threading.Lock()
@@ -67,99 +59,52 @@ class LiveLine:
         self._running.release()
         self("")
 
-    def __call__(self, text: str) -> None:
-        """Show a text until the next one; one that ends with a line break stays."""
+    def __call__(self, text: str, detail: Callable[[], str] = str) -> None:
+        """Show a text until the next one replaces it. A text that ends with a line break is printed
+        permanently. `detail` is polled for a suffix while the text is shown."""
         with self._lock:
-            if self._quiet and not text.endswith("\n"):
-                return
-            self._text, self._since = text, monotonic()
-            self._show(text)
+            if text.endswith("\n"):
+                self._print(text.removesuffix("\n"))
+            elif not self._quiet:
+                self._text, self._detail, self._since = text, detail, monotonic()
+                self._show(text)
+
+    def interrupted(self) -> None:
+        """Acknowledge Ctrl-C at the next update. This is safe to call in a signal handler."""
+        self._prefix = INTERRUPTED if self._on_terminal else ""
 
     def _count(self) -> None:
-        while not self._running.acquire(timeout=1):
+        while not self._running.acquire(timeout=TICK_S):
             with self._lock:
-                stands_s = monotonic() - self._since
-                if self._text and not self._text.endswith("\n") and stands_s >= QUIET_S:
-                    self._show(f"{self._text}  {stands_s:.0f} s")
+                elapsed_s = monotonic() - self._since
+                if self._text and elapsed_s >= QUIET_S:
+                    self._show(self._text + self._detail(), f"  {elapsed_s:.0f} s")
+                elif self._text and self._prefix:
+                    self._show(self._text)
 
-    def _show(self, text: str) -> None:
-        line = as_line(text.removesuffix("\n"))
-        if self._on_terminal and not text.endswith("\n"):
-            click.echo(f"{ERASE}{_fitting(line)}", nl=False, err=True, color=True)
-        elif self._on_terminal:
-            click.echo(f"{ERASE}{line}", err=True, color=True)
-        elif text.endswith("\n"):
-            click.echo(line, err=True)
+    def _print(self, text: str) -> None:
+        if self._on_terminal:
+            click.echo(ERASE, nl=False, err=True, color=True)
+        screen.echo_prose(text, err=True)
+
+    def _show(self, text: str, elapsed: str = "") -> None:
+        if self._on_terminal:
+            # The elapsed time is the only part that moves, so a long text must not displace it.
+            columns = screen.size(sys.stderr).columns - 1 - len(elapsed)
+            line = _fitting(as_line(text and self._prefix + text), columns) + elapsed
+            click.echo(f"{ERASE}{line}", nl=False, err=True, color=True)
         elif text and monotonic() - self._told >= PLAIN_EVERY_S:
             self._told = monotonic()
-            click.echo(line.strip(), err=True)
+            click.echo(as_line(text + elapsed).strip(), err=True)
 
 
-def _fitting(line: str) -> str:
-    """Return as much of a line as the terminal has room for: a second row would not be erased."""
-    room = shutil.get_terminal_size().columns - 1
+def _fitting(line: str, room: int) -> str:
+    """Return the part of a line that fits into `room` columns: a second row would not be erased."""
     for place, character in enumerate(line):
         room -= 0 if combining(character) else 1 + (east_asian_width(character) in "WF")
         if room < 0:
             return line[:place]
     return line
-
-
-def print_verdict(results: Results, folder: Run, record: RunRecord) -> None:
-    """Print the verdict, its reason, the path of the report, the commands that repeat the run."""
-    from harness.report.data import lost_writes  # here, as `harness check` has no need of it
-    from harness.report.scope import lines
-
-    spec = record.spec
-    _print_run(results, record)
-    if results.headline is not None:
-        echo(f"  {results.headline}")
-    claims = dict(results.claims)
-    if spec.application is not None and APPLICATION in claims:
-        echo(f"  program   {spec.application}: {claims.pop(APPLICATION).why}")
-    if spec.world is not None:
-        echo(f"  drawn     {spec.node_count} nodes, faults {','.join(record.faults)}")
-    for line in [] if results.tested is None else lines(results.tested):
-        echo(f"  tested    {line}")
-    terms = lost_writes(results)
-    for term in terms[:TERMS]:
-        echo(f"  lost      {term}")
-    if terms[TERMS:]:
-        others = counted(len(terms) - TERMS, "other term")
-        echo(f"  lost      and more, in {others}: the report has all")
-    for name, claim in claims.items():
-        mark = WORDS[claim.valid] if claim.judged else "measured"
-        echo(f"  {mark:8}  {name}: {claim.why}")
-    for warning in results.warnings:
-        echo(f"  warning   {warning}")
-    echo(f"report  {shown(folder.report)}")
-    echo("again   ", command_line(shlex.split(record.command)))
-    if folder.hashes.exists():
-        echo("replay  ", command_line(["harness", "replay", shown(folder.path)]))
-
-
-def print_line(results: Results, record: RunRecord) -> None:
-    """Print the verdict, of what run, and its reason."""
-    told = results.valid is not True and results.headline is not None
-    _print_run(results, record, f": {results.headline}" if told else "")
-
-
-def _print_run(results: Results, record: RunRecord, more: str = "") -> None:
-    word, spec = WORDS[results.valid], record.spec
-    by = "" if spec.driver is None else f" through {spec.driver}"
-    echo(
-        Styled(word, COLOUR[word], bold=True),
-        f"  {spec.system} {spec.workload}{by}, faults {_faults(record, results)}, seed {spec.seed}",
-        f", {record.target.version}" if record.target.version else "",
-        " (expected to be invalid)" if spec.expect == "invalid" else "",
-        more,
-    )
-
-
-def _faults(record: RunRecord, results: Results) -> str:
-    if record.spec.plan is None:
-        return named(record.spec.nemesis, results.tested)
-    return f"{named(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
 
 
 def shown(path: Path) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import tempfile
 import zipfile
@@ -40,15 +41,25 @@ def run(spec: Spec) -> tuple[Outcome, bytes]:
         return outcome, packed(Path(outcome.folder)) if kept else b""
 
 
-def smaller(files: bytes, group: Signature) -> bytes | None:
+def smaller(files: bytes, group: Signature, progress: Path | None = None) -> bytes | None:
     """Return the files of a smaller run that shows what a run shows, given the files of that; None
-    if there is none."""
+    if there is none. The file `progress` holds the progress line meanwhile."""
+
+    def say(text: str) -> None:
+        if progress is not None:
+            with contextlib.suppress(OSError):  # a remote worker does not have the hunt's folder
+                progress.write_text(text)
+
     with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         found, small = Run(Path(folder) / "run"), Run(Path(folder) / "small")
         unpack(files, found.path)
         try:
-            shrink(found, small)
+            shrink(found, small, say)
         except UsageError:  # as where the violation does not occur again
             return None
+        finally:
+            if progress is not None:
+                with contextlib.suppress(OSError):
+                    progress.unlink()
         shows = told(campaign.judged_before(small)).signatures
         return packed(small.path) if any(map(group.includes, shows)) else None

@@ -21,7 +21,7 @@ import msgspec
 from harness.errors import Unreachable, UsageError
 from harness.hunt import away
 from harness.hunt.executors import GONE, Workers, alone
-from harness.hunt.groups import Group, Groups
+from harness.hunt.groups import PROGRESS, Group, Groups
 from harness.hunt.lines import append, recall
 from harness.hunt.one import Outcome
 from harness.inputs.code import said
@@ -175,7 +175,9 @@ class Hunt:
         if asked.shrinks and asked.simulated and group.shrunk is None:
             files = away.packed(self._groups.found(group))
             what = self._groups.signature(group)
-            self._running[workers.executor.submit(alone, away.smaller, files, what)] = group
+            progress = (self._folder / group.folder / PROGRESS).absolute()
+            future = workers.executor.submit(alone, away.smaller, files, what, progress)
+            self._running[future] = group
 
     def _shrunk(self, group: Group, future: Future[bytes | None]) -> None:
         try:

@@ -26,6 +26,7 @@ from harness.violations import type_of
 from harness.violations.table import slug
 
 FOUND, SHRUNK, COMMANDS = "found", "shrunk", "again.txt"
+PROGRESS = "minimizing.txt"  # the latest progress line, while the group is being minimized
 CRASHED = "crashed"  # a folder beside those of the groups
 
 

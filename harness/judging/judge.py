@@ -7,7 +7,7 @@ the workload is an object, as its claims are code.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from harness.checkers.claims.acknowledged import AcknowledgedOnly, Measurement, TellsDependencies
 from harness.checkers.claims.availability import Availability, hardly_served
@@ -48,19 +48,28 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import measured
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
+from harness.titles import title
 from harness.workloads.base import Noting, Scripted, Workload
 
 
 def judge(
-    recorded: Recorded, record: RunRecord, workload: Workload, warnings: Sequence[str] = ()
+    recorded: Recorded,
+    record: RunRecord,
+    workload: Workload,
+    warnings: Sequence[str] = (),
+    say: Callable[[str], None] = lambda text: None,
 ) -> Results:
     """Check every claim of the workload, coverage, and the measurements. A history of another
-    workload may raise `ValueError`, `TypeError`, `LookupError` or `AttributeError`."""
+    workload may raise `ValueError`, `TypeError`, `LookupError` or `AttributeError`. `say` receives
+    the progress line."""
     spec = record.spec
     found = scope_of(recorded, workload, record.nodes or node_names(spec.node_count))
     own = _of_concern(workload, recorded, record)
     checkers = own | _by_true_time(own, recorded) | _checkers(workload, recorded, record, found)
-    checked = {name: checker.check(recorded) for name, checker in checkers.items()}
+    checked = {}
+    for number, (name, checker) in enumerate(checkers.items(), 1):
+        say(f"checking {number} of {len(checkers)}: {title(name)}")
+        checked[name] = checker.check(recorded)
     about_data = {*own, "waited", "copies"}
     claims = explained(excused(checked, about_data, recorded), about_data, recorded)
     under = (record.asked or Asked()).under

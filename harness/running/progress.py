@@ -60,7 +60,7 @@ class Progress:
         done = counts["ok"] + counts["fail"] + counts["info"]
         rate = (done - self._told) * 1e9 / (now - self._told_at)
         left = f"{max(0.0, self._time_limit_s - now / 1e9):3.0f} s left"
-        faults = ", ".join(self._faults) or "no fault"
+        faults = f"faults: {', '.join(self._faults) or 'none'}"
         self._say(
             f"{self._doing or left}  {rate:6.0f} ops/s  ok {counts['ok']}  "
             f"fail {counts['fail']}  info {counts['info']}  {faults}"

@@ -25,7 +25,7 @@ async def give_back(run: RunContext) -> None:
         f, value = invocation_of(ended)
         done = await run.nemesis.invoke(Op(0, run.now(), "invoke", NEMESIS, f, value))
         if done.error is not None:
-            run.tell(f"could not heal {ended.fault}: {done.error}")
+            run.tell(f"could not heal the fault {ended.fault}: {done.error}")
     if run.faults and isinstance(run.env, CanPartition | CanCutClients):
         with contextlib.suppress(EnvironmentFailed):
             await run.parts.system.network.heal()
@@ -45,7 +45,7 @@ async def _delete_keys(run: RunContext) -> None:
             await run.ask_primary(shard, partial(_unlink, keys))
         except EnvironmentFailed as e:
             prefix = key_prefix(run.env, run.folder.path)
-            run.tell(f"could not remove {len(keys)} keys {prefix}*: {e}")
+            run.tell(f"could not delete {len(keys)} test keys that match {prefix}*: {e}")
 
 
 async def _unlink(keys: Sequence[str], connection: RedisConnection) -> None:

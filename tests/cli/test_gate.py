@@ -197,7 +197,7 @@ def test_a_full_disk_behind_standard_output_is_one_line(folder: Path) -> None:
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
     assert done.returncode == 255
     *_, last = done.stderr.splitlines()  # after progress, on a slow machine
-    assert last == "harness: can't write what is printed: No space left on device"
+    assert last == "harness: cannot write to standard output: No space left on device"
     assert counts(folder / "j.xml") == (0, 0, 0)
 
 

@@ -139,7 +139,7 @@ def test_what_does_not_run_is_told(folder: Path, capsys: pytest.CaptureFixture[s
         (["matrix", "--", "--time-limt", "2"], "--time-limt"),
         (["matrix", "--file", "none.toml"], "`int` >= 1"),
         (["matrix", "--file", "empty.toml"], "length >= 1"),
-        (["matrix", "--summary", "."], "--summary .: give a file, not a folder"),
+        (["matrix", "--summary", "."], "--summary .: expected a file, but this is a folder"),
         (["run", "--nemesis", "kill", "--nemesis", "pause"], "pass one list, such as"),
         (["run", "--require-fault", "partiton=1"], "did you mean"),
         (["compare", ".", "."], ". contains no run"),

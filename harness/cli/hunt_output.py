@@ -1,0 +1,146 @@
+"""What `harness hunt` and `harness selftest` print: their progress, findings and verdict."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+
+from harness.cli import screen
+from harness.cli.run_output import check_lines, print_checks
+from harness.cli.screen import closing, copyable, paragraph
+from harness.cli.text import LiveLine, shown
+from harness.errors import HarnessError
+from harness.history.sentences import counted, listed
+from harness.hunt.engine import Found
+from harness.hunt.groups import CRASHED, PROGRESS, Group
+from harness.hunt.page import PAGE
+from harness.hunt.selftest import NO_BUG, Hunt
+from harness.printing import Styled, echo
+from harness.results import Run
+from harness.titles import title
+from harness.verdicts import CODES, WORDS
+
+
+class HuntProgress:
+    """Prints each new group of failures, and keeps the progress line up to date."""
+
+    def __init__(self, line: LiveLine, folder: Path) -> None:
+        self._line, self._folder = line, folder
+        line("waiting for the first result")
+
+    def goes_on(self, found: Found, shrinking: int) -> None:
+        if shrinking:
+            failures = counted(shrinking, "failure")
+            self._line(f"{_totals(found)}; minimizing {failures}", self._trials)
+        else:
+            self._line(_totals(found))
+
+    def _trials(self) -> str:
+        """Return the number of each minimization's current trial, which its worker has written."""
+        trials = []
+        for path in sorted(self._folder.glob(f"*/{PROGRESS}")):
+            with contextlib.suppress(OSError):  # the worker has just finished
+                trials += path.read_text().partition(":")[0].splitlines()[:1]
+        return f" ({', '.join(trials)})" if any(trials) else ""
+
+    def grouped(self, group: Group, report: Path) -> None:
+        self._line("")
+        found = Styled("found", "red", bold=True)
+        if screen.is_terminal():
+            text = f"{group.what}: {group.headline}"
+            screen.show(
+                copyable("minimal", shown(report)) if group.shrunk else paragraph(found, text)
+            )
+        elif group.shrunk:
+            echo(f"minimal  {shown(report)}")
+        else:
+            echo(found, f"    {group.what}: {group.headline}")
+        if screen.is_verbose() and not group.shrunk:
+            with contextlib.suppress(HarnessError):
+                checks = Run(report.parent).read_results().claims
+                screen.show(check_lines(checks)) if screen.is_terminal() else print_checks(checks)
+
+
+def _totals(found: Found) -> str:
+    verdicts = ", ".join(f"{count} {word}" for word, count in found.verdicts.items() if count)
+    return f"{counted(found.runs, 'run')} in {found.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
+
+
+def print_hunt(found: Found, folder: Path) -> None:
+    """Print the groups of failures, the totals, and the path of the hunt's page."""
+    crashes = f"a process exited unexpectedly in {counted(found.crashed, 'run')}"
+    if screen.is_terminal():
+        _print_screen(found, folder, crashes)
+        return
+    rows = [("runs", "violation", "command to reproduce")]
+    rows += [(str(group.times), group.what, group.command) for group in found.groups]
+    widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
+    if found.groups:
+        echo()
+        for times, what, again in rows:
+            echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
+    echo()
+    echo(_totals(found))
+    if found.crashed:
+        echo(f"crashed     {crashes}: {shown(folder / CRASHED)}")
+    if found.error:
+        echo(f"last error  {found.error}")
+    echo(f"report      {shown(folder / PAGE)}")
+
+
+def _print_screen(found: Found, folder: Path, crashes: str) -> None:
+    for group in found.groups:
+        heading = Styled(f"{title(group.claim)} [{group.claim}]", bold=True)
+        text = f"{counted(group.times, 'run')}: {group.headline}"
+        failure = paragraph(Styled("failed", "red"), heading, text)
+        screen.show([()], failure, copyable("again", group.command))
+    echo()
+    if found.crashed:
+        screen.show(paragraph("crashed", crashes, shown(folder / CRASHED)))
+    if found.error:
+        screen.show(paragraph("error", f"most recent: {found.error}"))
+    verdict = next(WORDS[valid] for valid, code in CODES.items() if code == found.exit_code)
+    if found.groups:
+        kinds = counted(len(found.groups), "distinct failure")
+        reason = f"Found {kinds}. The first: {found.groups[0].headline}"
+    elif verdict == "valid":
+        reason = "No violation was found."
+    else:
+        reason = "No run reached a valid or invalid verdict."
+    subject = f"{found.asked.spec.system}, {_totals(found)}"
+    screen.show(copyable("report", shown(folder / PAGE)), closing(verdict, subject, reason))
+
+
+def print_bug(hunt: Hunt) -> None:
+    """Print the outcome of the search for one deliberate bug on a terminal."""
+    effort = f"{counted(hunt.runs, 'run')} ({hunt.unknown} unknown), {hunt.cpu_s:g} s of CPU time"
+    checks = ", ".join(hunt.claims)
+    if hunt.accused:
+        label, text = Styled("failed", "red"), f"a failure of {checks} has another cause"
+    elif hunt.bug == NO_BUG and hunt.found:
+        label, text = Styled("failed", "red"), f"{checks} failed without a deliberate bug"
+    elif hunt.bug == NO_BUG:
+        label, text = Styled("passed", "green"), "no violation without a deliberate bug"
+    elif hunt.found:
+        label, text = Styled("found", "green"), f"detected by {checks}"
+    else:
+        label, text = Styled("missed", "red"), f"triggered {counted(hunt.hits, 'time')}"
+    errors = [f"most recent error: {hunt.error}"] if hunt.error and not hunt.claims else []
+    screen.show(paragraph(label, f"{hunt.bug}: {text}; {effort}", *errors))
+    if label.text == "failed":
+        screen.show(copyable("again", hunt.command))
+
+
+def print_selftest(target: str, hunts: Sequence[Hunt]) -> None:
+    """Print the closing verdict of a self-test on a terminal."""
+    deliberate = [hunt for hunt in hunts if hunt.bug != NO_BUG]
+    missed = [hunt.bug for hunt in deliberate if not hunt.found]
+    without_bug = [hunt.found for hunt in hunts if hunt.bug == NO_BUG]
+    found = f"found {len(deliberate) - len(missed)} of {counted(len(deliberate), 'deliberate bug')}"
+    reasons = [f"Not found: {listed(missed, 5)}."] if missed else []
+    for each in without_bug:
+        reasons.append(f"{'A' if each else 'No'} violation was found with all bugs disabled.")
+    verdict, colour = ("failed", "red") if missed or any(without_bug) else ("passed", "green")
+    subject = f"{target}: {found}" if deliberate else target
+    screen.show(closing(verdict, subject, *reasons, colour=colour))

@@ -1,0 +1,226 @@
+"""Prints the verdict of a run: last on a terminal, and in the first line when piped."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from harness.cli import screen
+from harness.cli.screen import COLOUR, Line, closing, copyable, paragraph
+from harness.cli.text import shown
+from harness.history.record import Results, RunRecord, Verdict
+from harness.history.sentences import counted
+from harness.history.wording import named
+from harness.printing import Styled, command_line, echo
+from harness.results import Run
+from harness.spec import APPLICATION
+from harness.titles import title
+from harness.verdicts import WORDS
+
+MAX_TERMS: Final = 5  # primary terms whose lost writes are listed
+PROMPT_ROWS: Final = 1  # the shell's prompt follows the output
+# The labels of checks on a terminal and their colours, the most important last.
+STATUSES: Final = {"passed": "green", "measured": None, "unknown": "yellow", "failed": "red"}
+
+
+def print_verdict(
+    results: Results,
+    folder: Run,
+    record: RunRecord,
+    *,
+    known: Sequence[str] = (),
+    remarks: Sequence[str] = (),
+    interrupted: bool = False,
+) -> None:
+    """Print the verdict, its reason, the report's path and the commands that repeat the run.
+
+    Args:
+        known: Notes about the baseline.
+        remarks: Sentences for the closing block on a terminal.
+        interrupted: Whether Ctrl-C stopped the run. The closing block then says so first.
+    """
+    if screen.is_terminal():
+        reasons = [_interruption(results) * interrupted, results.headline or results.why, *remarks]
+        _print_screen(results, folder, record, known, reasons)
+        return
+    _print_first_line(results, record)
+    if results.headline is not None:
+        echo(f"  {results.headline}")
+    for label, texts in (
+        ("program", _program(results, record)),
+        ("drawn", _random_choices(record)),
+        ("tested", _tested(results)),
+        ("lost", _lost(results)),
+    ):
+        for text in texts:
+            echo(f"  {label:8}  {text}")
+    print_checks(_checks(results, record))
+    for warning in results.warnings:
+        echo(f"  warning   {warning}")
+    for label, text in links(folder, record).items():
+        echo(f"{label:8}{text}")
+    for note in known:
+        echo(f"  known     {note}")
+
+
+def _print_screen(
+    results: Results, folder: Run, record: RunRecord, known: Sequence[str], reasons: Sequence[str]
+) -> None:
+    """Print the failures in full and the verdict last. Context is added while the screen has rows
+    left for it."""
+    checks, verbose = _checks(results, record), screen.is_verbose()
+    paths = links(folder, record)
+    replay = copyable("replay", paths.pop("replay")) if "replay" in paths else []
+    tested = _labelled("tested", _tested(results)) + _labelled("random", _random_choices(record))
+    anomalies = [] if verbose else _anomalies(checks)
+    notes = [
+        *_labelled("program", _program(results, record)),
+        *_labelled(Styled("warning", "yellow"), results.warnings),
+        *_labelled("known", known),
+    ]
+    failures = check_lines(checks) + _labelled(Styled("lost", "red"), _lost(results))
+    where = [line for label, text in paths.items() for line in copyable(label, text)]
+    subject = _subject(results, record)
+    end = closing(WORDS[results.valid], subject, *reasons, check_counts(checks))
+    spare = screen.size().lines - PROMPT_ROWS - screen.height([*notes, *failures, (), *where, *end])
+    for optional in (tested, anomalies, replay):
+        # A valid verdict means little without its scope, so the scope is then always shown.
+        required = verbose or (optional is tested and results.valid is True)
+        if required or screen.height(optional) <= spare:
+            spare -= screen.height(optional)
+        else:
+            optional.clear()
+    screen.show(tested, anomalies, notes, failures, [()], where, replay, end)
+
+
+def _interruption(results: Results) -> str:
+    outcome = "A check failed" if results.valid is False else "No check failed"
+    return f"Interrupted. {outcome} on the operations recorded so far."
+
+
+def _labelled(label: str | Styled, texts: Iterable[str]) -> list[Line]:
+    return [line for text in texts for line in paragraph(label, text)]
+
+
+def _status(check: Verdict) -> str:
+    if not check.judged:
+        return "measured"
+    return {"valid": "passed", "invalid": "failed"}.get(WORDS[check.valid], "unknown")
+
+
+def _check(check_id: str, check: Verdict) -> list[Line]:
+    status = _status(check)
+    heading = Styled(f"{title(check_id)} [{check_id}]", bold=True)
+    return paragraph(Styled(status, STATUSES[status]), heading, check.why)
+
+
+def _anomalies(checks: Mapping[str, Verdict]) -> list[Line]:
+    """Return the measurements that found an anomaly, although it does not affect the verdict."""
+    found = {name: each for name, each in checks.items() if not each.judged and each.valid is False}
+    return [line for name, check in found.items() for line in _check(name, check)]
+
+
+def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
+    """Return the failed and unknown checks for a terminal, or all checks with `--verbose`."""
+    wanted = STATUSES if screen.is_verbose() else ("unknown", "failed")
+    return [
+        line
+        for status in wanted
+        for name, check in checks.items()
+        if _status(check) == status
+        for line in _check(name, check)
+    ]
+
+
+def check_counts(checks: Mapping[str, Verdict]) -> str:
+    """Return a line such as `Checks: 2 failed, 6 passed, 4 measured (-v shows all)`."""
+    counts = Counter(map(_status, checks.values()))
+    order = ("failed", "unknown", "passed", "measured")
+    hidden = not screen.is_verbose() and (counts["passed"] or counts["measured"])
+    listed = ", ".join(f"{counts[status]} {status}" for status in order if counts[status])
+    return f"Checks: {listed}{' (-v shows all)' if hidden else ''}"
+
+
+def print_checks(checks: Mapping[str, Verdict]) -> None:
+    """Print a line for each check, for piped output. `--verbose` appends the titles."""
+    for name, check in checks.items():
+        mark = WORDS[check.valid] if check.judged else "measured"
+        echo(f"  {mark:8}  {name}: {check.why}", f" [{title(name)}]" if screen.is_verbose() else "")
+
+
+def print_line(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
+    """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
+    reason = f": {results.headline}" if results.valid is not True and results.headline else ""
+    if wrap:
+        word = WORDS[results.valid]
+        label = Styled(word, COLOUR[word], bold=True)
+        screen.show(paragraph(label, _subject(results, record) + reason))
+    else:
+        _print_first_line(results, record, reason)
+
+
+def links(folder: Run, record: RunRecord) -> dict[str, str]:
+    """Return the report's path and the commands that repeat a run, by their labels."""
+    found = {"report": shown(folder.report), "again": command_line(shlex.split(record.command))}
+    if folder.hashes.exists():
+        found["replay"] = command_line(["harness", "replay", shown(folder.path)])
+    return found
+
+
+def _print_first_line(results: Results, record: RunRecord, more: str = "") -> None:
+    word = WORDS[results.valid]
+    echo(Styled(word, COLOUR[word], bold=True), f"  {_subject(results, record)}{more}")
+
+
+def _subject(results: Results, record: RunRecord) -> str:
+    spec = record.spec
+    driver = "" if spec.driver is None else f" through {spec.driver}"
+    faults = _faults(record, results)
+    return (
+        f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
+        + (f", {record.target.version}" if record.target.version else "")
+        + (" (expected to be invalid)" if spec.expect == "invalid" else "")
+    )
+
+
+def _faults(record: RunRecord, results: Results) -> str:
+    if record.spec.plan is None:
+        return named(record.spec.nemesis, results.tested)
+    return f"{named(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
+
+
+def _checks(results: Results, record: RunRecord) -> dict[str, Verdict]:
+    """Return the checks without the application's exit code, which has its own line."""
+    own_line = APPLICATION if record.spec.application is not None else None
+    return {name: check for name, check in results.claims.items() if name != own_line}
+
+
+def _program(results: Results, record: RunRecord) -> list[str]:
+    if record.spec.application is None or APPLICATION not in results.claims:
+        return []
+    return [f"{record.spec.application}: {results.claims[APPLICATION].why}"]
+
+
+def _random_choices(record: RunRecord) -> list[str]:
+    spec = record.spec
+    if spec.world is None:
+        return []
+    return [f"{spec.node_count} nodes, faults {','.join(record.faults)}"]
+
+
+def _tested(results: Results) -> list[str]:
+    from harness.report.scope import lines  # here, because `harness check` does not need it
+
+    return [] if results.tested is None else lines(results.tested)
+
+
+def _lost(results: Results) -> list[str]:
+    from harness.report.data import lost_writes
+
+    terms = [str(term) for term in lost_writes(results)]
+    if len(terms) <= MAX_TERMS:
+        return terms
+    others = counted(len(terms) - MAX_TERMS, "other primary term")
+    return [*terms[:MAX_TERMS], f"more writes in {others}; the report lists them all"]

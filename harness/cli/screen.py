@@ -1,0 +1,137 @@
+"""Layout for terminals: labelled paragraphs wrapped at words, and the closing verdict.
+
+rich measures and wraps the text, but `harness.printing` prints it. Text from users and servers is
+therefore never parsed as markup, and its control characters are escaped.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Sequence
+from typing import Final, TextIO
+
+import click
+
+from harness.printing import Styled, as_shown, echo
+
+Line = Sequence[str | Styled]  # the arguments of `echo`
+
+INDENT: Final = 10  # the column in which the text after a label begins
+MAX_WIDTH: Final = 120  # longer rows of prose are hard to read
+MIN_TEXT_WIDTH: Final = 20
+MAX_REASON_ROWS: Final = 4  # for each sentence of the closing block, so that it fits on a screen
+COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+_VERBOSE: Final = "harness.verbose"
+
+VERBOSE = click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    expose_value=False,
+    callback=lambda context, _option, value: context.meta.update({_VERBOSE: value}),
+    help="Show every check with its title and id, including those that passed.",
+)
+
+
+def is_verbose() -> bool:
+    """Return whether the current command was called with `--verbose`."""
+    context = click.get_current_context(silent=True)
+    return context is not None and bool(context.meta.get(_VERBOSE))
+
+
+def is_terminal(stream: TextIO | None = None) -> bool:
+    """Return whether a stream, by default standard output, is an interactive terminal."""
+    stream = stream or sys.stdout
+    return stream.isatty() and os.environ.get("TERM") != "dumb"
+
+
+def size(stream: TextIO | None = None) -> os.terminal_size:
+    """Return the size of a stream's terminal. COLUMNS and LINES override it."""
+    try:
+        columns, lines = os.get_terminal_size((stream or sys.stdout).fileno())
+    except (OSError, ValueError):
+        columns = lines = 0
+    return os.terminal_size((_number("COLUMNS") or columns or 80, _number("LINES") or lines or 24))
+
+
+def _number(variable: str) -> int:
+    text = os.environ.get(variable, "")
+    return int(text) if text.isdecimal() else 0
+
+
+def wrapped(text: str, indent: int = 0, stream: TextIO | None = None) -> list[str]:
+    """Split text into rows at spaces. A word that is longer than a row, such as a path, stays whole
+    so that it can be copied."""
+    from rich.console import Console  # here, because piped output does not need it
+    from rich.text import Text
+
+    width = max(MIN_TEXT_WIDTH, min(MAX_WIDTH, size(stream).columns) - indent)
+    rows = Text(as_shown(text), overflow="ignore").wrap(Console(), width)
+    return [row.plain.rstrip() for row in rows]
+
+
+def paragraph(label: str | Styled, *texts: str | Styled) -> list[Line]:
+    """Return a label and wrapped texts beside it. Each text begins a new row."""
+    rows: list[str | Styled] = []
+    for text in texts:
+        if isinstance(text, Styled):
+            rows += [text._replace(text=row) for row in wrapped(text.text, INDENT)]
+        else:
+            rows += wrapped(text, INDENT)
+    return [(*_label(label if number == 0 else ""), row) for number, row in enumerate(rows)]
+
+
+def copyable(label: str, text: str) -> list[Line]:
+    """Return a label and a path or command in a single line. The terminal may fold the line, but
+    copies it without a line break."""
+    return [(*_label(label), text)]
+
+
+def _label(label: str | Styled) -> Line:
+    return label, " " * max(1, INDENT - len(label if isinstance(label, str) else label.text))
+
+
+def closing(verdict: str, subject: str, *reasons: str, colour: str | None = None) -> list[Line]:
+    """Return the block that ends a command's output: a rule, the verdict, and its reasons."""
+    colour = colour or COLOUR.get(verdict, "red")
+    rows = []
+    for text in filter(None, (subject, *reasons)):
+        whole = wrapped(text, INDENT)
+        rows += whole if len(whole) <= MAX_REASON_ROWS else [*whole[: MAX_REASON_ROWS - 1], "..."]
+    rule = Styled("=" * min(MAX_WIDTH, size().columns), colour)
+    return [(rule,), *paragraph(Styled(verdict, colour, bold=True), *rows)]
+
+
+def height(lines: Iterable[Line]) -> int:
+    """Return the number of terminal rows that lines occupy."""
+    from rich.cells import cell_len
+
+    columns = size().columns
+    texts = ("".join(p if isinstance(p, str) else p.text for p in line) for line in lines)
+    return sum(max(1, -(-cell_len(as_shown(text)) // columns)) for text in texts)
+
+
+def show(*blocks: Iterable[Line]) -> None:
+    """Print blocks of lines."""
+    for block in blocks:
+        for line in block:
+            echo(*line)
+
+
+def echo_prose(text: str, *, err: bool = False) -> None:
+    """Print a message: wrapped at words on a terminal, and as one line elsewhere."""
+    stream = sys.stderr if err else sys.stdout
+    if not is_terminal(stream):
+        echo(text, err=err)
+        return
+    # A command in backticks must stay in one line to be copied, so its spaces are hidden from the
+    # wrapping. `as_shown` leaves the private-use character alone, and it is one cell wide.
+    hidden, parts = "\ue000", text.split("`")
+    if len(parts) % 2 and hidden not in text:
+        parts[1::2] = [part.replace(" ", hidden) for part in parts[1::2]]
+        rows = [row.replace(hidden, " ") for row in wrapped("`".join(parts), stream=stream)]
+    else:
+        rows = wrapped(text, stream=stream)
+    for row in rows:
+        echo(row, err=err)

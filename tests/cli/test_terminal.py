@@ -1,0 +1,307 @@
+"""On a terminal the verdict comes last and fits on the screen; piped, it comes first."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import pty
+import re
+import select
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from harness import campaign
+from harness.cli import interrupts, run_command, screen, text
+from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
+from harness.cli.run_output import print_verdict
+from harness.history.record import Verdict
+from harness.hunt import away
+from harness.hunt.engine import Asked, Found
+from harness.hunt.groups import PROGRESS, Group
+from harness.hunt.selftest import Hunt
+from harness.results import Run, find_run
+from harness.titles import title
+
+RUN = "run --target redis-model --env simulated --workload set --rate 100 --seed 1"
+VALID = f"{RUN} --time-limit 1"
+INVALID = f"{RUN} --nemesis partition,failover --time-limit 4"
+RULE = "=" * 80
+COLOURS = re.compile(r"\x1b\[[\d;]*m")
+
+
+class Terminal(io.StringIO):
+    """A stream that claims to be a terminal. One test below uses a real pseudo-terminal."""
+
+    def isatty(self) -> bool:
+        return True
+
+
+@contextlib.contextmanager
+def terminal() -> Iterator[Terminal]:
+    """Send standard output and standard error to a terminal of 80 by 24."""
+    with pytest.MonkeyPatch.context() as patched:
+        stream = Terminal()
+        for name, value in {"TERM": "xterm", "COLUMNS": "80", "LINES": "24"}.items():
+            patched.setenv(name, value)
+        patched.setattr(sys, "stdout", stream)
+        patched.setattr(sys, "stderr", stream)
+        yield stream
+
+
+def lines_of(written: str) -> list[str]:
+    """Return the lines that stay on the screen, without colours and erased progress."""
+    lines = COLOURS.sub("", written).replace("\r\n", "\n").split("\n")
+    *shown, prompt = (line.rpartition(text.ERASE)[2] for line in lines)
+    assert prompt == ""
+    return shown
+
+
+def printed(command: str) -> tuple[int, list[str]]:
+    with terminal() as stream:
+        code = run_command(shlex.split(command))
+    return code, lines_of(stream.getvalue())
+
+
+def shown_by(print_it: Callable[[], None]) -> list[str]:
+    with terminal() as stream:
+        print_it()
+    return lines_of(stream.getvalue())
+
+
+def closing(lines: list[str]) -> str:
+    """Return the text below the last rule, which must be a block that fits on the screen."""
+    block = lines[len(lines) - lines[::-1].index(RULE) :]
+    assert 0 < len(block) < 20
+    assert all(line.startswith(" " * screen.INDENT) for line in block[1:])
+    return words(block)
+
+
+def words(lines: list[str]) -> str:
+    return " ".join(" ".join(lines).split())
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    return tmp_path
+
+
+@pytest.fixture(scope="module")
+def invalid(tmp_path_factory: pytest.TempPathFactory) -> Run:
+    results = tmp_path_factory.mktemp("results")
+    assert run_command([*INVALID.split(), "--quiet", "--results", str(results)]) == 1
+    return find_run(results / "latest")
+
+
+def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) -> None:
+    results, record = invalid.read_results(), invalid.read_record()
+    lines = shown_by(lambda: print_verdict(results, invalid, record))
+    assert closing(lines).startswith("invalid redis-model set, faults partition,failover, seed 1")
+    assert results.headline in closing(lines)
+    assert re.search(r"Checks: 2 failed, \d+ passed, \d+ measured \(-v shows all\)$", lines[-1])
+    for name in ("set", "linearizable"):
+        assert f"failed {title(name)} [{name}] {results.claims[name].why}" in words(lines)
+    assert "[copies]" not in words(lines)
+    assert f"again     {record.command}" in lines
+    assert f"report    {invalid.report}" in lines
+    assert all(len(line) <= 80 for line in lines if not line.startswith(("again", "rep")))
+
+
+def test_a_valid_run_fits_on_the_screen_and_shows_its_scope() -> None:
+    code, lines = printed(VALID)
+    assert (code, closing(lines).split()[0]) == (0, "valid")
+    assert lines[0].startswith("tested    ")
+    assert sum(len(line) // 80 + 1 for line in lines) < 24
+
+
+def test_the_verdict_stays_last_after_long_failures_and_text_is_not_markup(invalid: Run) -> None:
+    why = "[red]key[/red] :smile: \x1b[8m 漢字 " + "word " * 900 + "end"
+    claims = {"my-check": Verdict(valid=False, why=why)}
+    results = msgspec.structs.replace(invalid.read_results(), claims=claims, why=why, headline=None)
+    lines = shown_by(lambda: print_verdict(results, invalid, invalid.read_record()))
+    assert "failed My check [my-check] " + why.replace("\x1b", r"\x1b") in words(lines)
+    assert r"[red]key[/red] :smile: \x1b[8m" in closing(lines)
+    assert all(len(line) + 2 * ("漢" in line) <= 80 for line in lines if "word" in line)
+
+
+def test_long_words_and_quoted_commands_are_not_broken() -> None:
+    path, command = "/a" * 60, "`harness run --target redis --nemesis kill`"
+    lines = shown_by(lambda: screen.echo_prose(f"see {path} {'and ' * 15}{command} now"))
+    assert lines == ["see", path, ("and " * 15).strip(), f"{command} now"]
+
+
+def test_verbose_shows_every_check_and_no_color_removes_colours(
+    invalid: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for no_color in ("", "1"):
+        monkeypatch.setenv("NO_COLOR", no_color)
+        with terminal() as stream:
+            assert run_command(["check", str(invalid.path), "-v"]) == 1
+        assert bool(COLOURS.search(stream.getvalue())) == (not no_color)
+    assert f"{text.ERASE}checking 1 of " in stream.getvalue()
+    lines = lines_of(stream.getvalue())
+    assert closing(lines).startswith("invalid ")
+    assert all(f"{title(name)} [{name}]" in words(lines) for name in invalid.read_results().claims)
+
+
+def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command([*VALID.split(), "-v"]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0].startswith("valid  redis-model set, faults none, seed 1")
+    assert [line[:8] for line in lines[-3:]] == ["report  ", "again   ", "replay  "]
+    assert any(re.fullmatch(r"  valid     copies: .* \[Replicas converge\]", x) for x in lines)
+
+
+def test_quiet_is_one_line_on_a_terminal_too() -> None:
+    code, (line,) = printed(f"{VALID} --quiet")
+    assert (code, line[:22]) == (0, "valid  redis-model set")
+
+
+def test_several_runs_end_with_the_first_failure() -> None:
+    Path("known.toml").write_text('[[known]]\nclaim = "*"')
+    code, lines = printed(f"{INVALID} --test-count 2 --baseline known.toml")
+    assert code == 0
+    assert closing(lines).startswith("invalid 2 runs: 2 invalid First invalid run (")
+    assert "Invalid seeds: 1 and 2. Every run passes" in closing(lines)
+    assert "--seed 1 " in [line for line in lines if line.startswith("again")][-1]
+
+
+def test_other_commands_end_with_their_verdict(invalid: Run) -> None:
+    for command, code, verdict in (
+        (f"replay {invalid.path}", 0, "identical "),
+        (f"compare {invalid.path} {invalid.path}", 0, "not worse 1 test"),
+        (f"check {invalid.path} missing", 254, "error 2 histories: 1 error, 1 invalid"),
+        ("matrix --target redis-model -- --env simulated --time-limit 1", 0, "valid 1 run: 1 val"),
+    ):
+        found, lines = printed(command)
+        assert (found, closing(lines)[: len(verdict)]) == (code, verdict), command
+
+
+def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path) -> None:
+    command = invalid.read_record().command
+    group = Group(claim="set", kind="set", folder="set", headline="A lost write", command=command,
+                  number=0, spent_s=1.0, times=2)  # fmt: skip
+    asked = Asked(spec=invalid.read_record().spec, fixed=[], simulated=True)
+    found = Found(asked=asked, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group])
+    lines = shown_by(lambda: print_hunt(found, folder))
+    assert closing(lines).startswith("invalid redis-model, 3 runs in 0 s: 1 valid, 2 invalid")
+    assert "A lost write" in closing(lines)
+    assert f"again     {command}" in lines
+
+    hunts = [Hunt(bug="a", found=True, claims=["set"]), Hunt(bug="b", found=False)]
+    assert shown_by(lambda: print_bug(hunts[1]))[0].startswith("missed    b: triggered 0 times")
+    lines = shown_by(lambda: print_selftest("memorydb", hunts))
+    assert closing(lines) == "failed memorydb: found 1 of 2 deliberate bugs Not found: b."
+
+
+def test_a_hunt_shows_the_progress_of_minimizing(
+    invalid: Run, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    progress = folder / "set" / PROGRESS
+    progress.parent.mkdir()
+    found = Found(asked=Asked(spec=invalid.read_record().spec, fixed=[], simulated=True))
+
+    def shrink(run: Run, into: Run, say: Callable[[str], None]) -> None:
+        say("attempt 7: 2 faults")
+        deadline = time.monotonic() + 60
+        while "minimizing 1 failure (attempt 7)  " not in stream.getvalue():
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        raise away.UsageError("the run does not fail again")
+
+    monkeypatch.setattr(away, "shrink", shrink)
+    monkeypatch.setattr(text, "QUIET_S", 0)
+    monkeypatch.setattr(text, "TICK_S", 0.01)
+    with terminal() as stream, text.LiveLine() as line:
+        HuntProgress(line, folder).goes_on(found, 1)
+        assert away.smaller(away.packed(progress.parent), None, progress) is None
+    assert not progress.exists()
+
+
+@pytest.fixture
+def ctrl_c(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], None]]:
+    """Return a function that presses Ctrl-C, however quickly it is called again."""
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    monkeypatch.setattr(interrupts, "SAME_PRESS_S", -1)
+    yield lambda: signal.raise_signal(signal.SIGINT)
+    assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
+
+
+@pytest.mark.parametrize("presses", [1, 2])
+def test_checking_survives_the_first_ctrl_c_but_not_the_second(
+    ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch, presses: int
+) -> None:
+    judge = campaign.judge
+
+    def interrupted(*args: object) -> campaign.Judged:
+        for _ in range(presses):
+            ctrl_c()
+        return judge(*args)
+
+    monkeypatch.setattr(campaign, "judge", interrupted)
+    code, lines = printed(f"{VALID} --junit j.xml")
+    assert code == 130
+    assert "interrupted" in Path("j.xml").read_text()
+    if presses == 1:
+        assert re.match(r"valid .* Interrupted\. No check failed", closing(lines))
+    else:
+        assert lines[-1].startswith("harness: interrupted before a verdict; check the history")
+
+
+def test_a_second_ctrl_c_during_cleanup_skips_the_checks(ctrl_c: Callable[[], None]) -> None:
+    cancelled = []
+    with interrupts.Interrupts(lambda: None) as counter:
+        signal.signal(signal.SIGINT, lambda *_: cancelled.append(True))  # as asyncio does
+        counter.listen(None)
+        ctrl_c()
+        assert cancelled == [True]
+        for stop in (ctrl_c, counter.before_checking):
+            with pytest.raises(KeyboardInterrupt):
+                stop()
+
+
+def test_one_interruption_that_arrives_twice_counts_once(
+    ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(interrupts, "SAME_PRESS_S", 60)
+    with interrupts.Interrupts(lambda: None) as counter:
+        counter.before_checking()
+        ctrl_c()
+        ctrl_c()
+    assert counter.count == 1
+
+
+def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
+    controller, device = pty.openpty()
+    process = subprocess.Popen(
+        [sys.executable, "-m", "harness", *RUN.split(), "--time-limit", "3600"],
+        stdin=device, stdout=device, stderr=device,
+        env={**os.environ, "TERM": "xterm", "COLUMNS": "80", "LINES": "24"},
+    )  # fmt: skip
+    os.close(device)
+    written, sent = b"", False
+    try:
+        with contextlib.suppress(OSError):  # Linux reports the end of the output as an error
+            while select.select([controller], [], [], 60)[0] and (new := os.read(controller, 4096)):
+                written += new
+                if not sent and b"ops/s" in written:
+                    sent = True
+                    process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 130, written
+    finally:
+        process.kill()
+        process.wait()
+        os.close(controller)
+    assert re.match(
+        r"unknown .* Interrupted\. No check failed", closing(lines_of(written.decode()))
+    )
