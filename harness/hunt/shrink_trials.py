@@ -90,8 +90,8 @@ class Trials:
         self.count += 1
         count = "all" if part.operations is None else len(part.operations)
         self._say(
-            f"trial {self.count}: {len(part.faults)} faults, {part.spec.concurrency} clients, "
-            f"{count} operations"
+            f"minimizing, attempt {self.count}: {len(part.faults)} faults, "
+            f"{part.spec.concurrency} clients, {count} operations"
         )
         folder = Run(self._folder / str(self.count))
         try:
