@@ -218,11 +218,11 @@ def test_a_run_that_ended_in_a_livelock_replays(
     run = Run(tmp_path / "run")
     of = Spec(target="tests.test_replays:Hangs", environment="simulated", nemesis="kill",
               time_limit_s=12, rate=20, workload="set", nodes=1)  # fmt: skip
-    with pytest.raises(EnvironmentFailed, match="nothing reached the harness"):
+    with pytest.raises(EnvironmentFailed, match="the harness received no event"):
         execute(of, run)
     assert run_command(["replay", str(run.path)]) == 0
     out = capsys.readouterr().out
-    assert "note: the replay failed: nothing reached the harness" in out
+    assert "note: the replay failed: the simulation is stuck: the harness received no" in out
     assert "identical" in out
 
 

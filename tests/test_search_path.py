@@ -87,7 +87,11 @@ class Mine(OperatorFailover):
 @pytest.mark.parametrize(
     ("right", "wrong", "why"),
     [
-        ('"9"', "9", "mine.py:10, in spec: TypeError: 9 is not a text, as arguments and"),
+        (
+            '"9"',
+            "9",
+            "mine.py:10, in spec: TypeError: the arguments and environment variables of a",
+        ),
         ("self, node", "self", "mine.py, Mine: TypeError: Mine.spec() takes 1 positional"),
         ("return harness.P", "harness.P", "mine.py, Mine: AttributeError: 'NoneType' object has"),
         ("describe", "describes", "mine.py, Mine: AttributeError: 'Mine' object has no attribute"),
@@ -191,7 +195,11 @@ class Mine(Register):
     ("does", "why"),
     [
         ('return {}["port"]', "work.py:9, in apply: KeyError: 'port'"),
-        ("pass", "TypeError: the workload's apply() returned None, but must return"),
+        (
+            "pass",
+            "TypeError: the workload's apply() returned None, but must return the "
+            "completed operation",
+        ),
     ],
 )
 def test_a_run_says_where_a_workload_has_failed(

@@ -189,7 +189,7 @@ def test_programs_can_not_be_simulated_processes(tmp_path: Path) -> None:
     program = type(target.spec("n1"))(name="n1", node="n1", argv=["true"])
 
     async def main() -> None:
-        with pytest.raises(UsageError, match="it is a program"):
+        with pytest.raises(UsageError, match="is an external program"):
             await env.start(program)
         nonsense = type(program)(name="n1", node="n1", main=lambda host: None)
         with pytest.raises(UsageError, match="must be an async function"):
@@ -221,7 +221,7 @@ def command(*words: str) -> int:
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (["--port", "7000"], "--port: simulated servers don't use ports"),
+        (["--port", "7000"], "--port does not apply to --env simulated"),
         (["--user", "me"], "--user applies only to servers that are already running"),
         (["--nodes", "h:1"], "--nodes h:1: --env simulated starts its own nodes"),
         (["--password", "x"], "--password is not supported by target redis-model"),

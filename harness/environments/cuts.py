@@ -80,8 +80,11 @@ class CutNetwork:
         self._has_netem = self._has_netem and no_netem is None
         self._why_no_line = self._why_no_line or no_line
         if not self._has_netem and self._why_no_line is not None:
-            lacks = no_netem or "a kernel has no netem"
-            self.why_not_nodes = f"{lacks}, and no delay line runs ({self._why_no_line})"
+            lacks = no_netem or "the kernel of a host has no netem"
+            self.why_not_nodes = (
+                f"{lacks}, and the user-space fallback for delaying packets cannot run "
+                f"({self._why_no_line})"
+            )
 
     # --- where processes are
 
@@ -148,7 +151,9 @@ class CutNetwork:
     async def garble(self, source: str, sink: str, share: float) -> None:
         """Repeat or reorder a share of the packets between two processes; clients have none."""
         if share and self._why_no_line is not None:
-            raise EnvironmentFailed(f"packets can't be repeated here: {self._why_no_line}")
+            raise EnvironmentFailed(
+                f"cannot duplicate or reorder packets in this environment: {self._why_no_line}"
+            )
         if source not in self._clients:
             await self._delay((source, sink), garbled=share)
 

@@ -194,4 +194,4 @@ if __name__ == "__main__":
     try:
         print(main(*sys.argv[1:]))
     except (OSError, subprocess.CalledProcessError) as error:
-        sys.exit(f"can't delay packets: {error}")
+        sys.exit(f"cannot delay packets: {error}")

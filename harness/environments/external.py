@@ -1,4 +1,4 @@
-"""Servers that already run, and that the harness neither starts nor stops.
+"""Tests servers that are already running, without starting or stopping them.
 
 Clients reach them through the fault proxy where faults are asked for, else directly. Servers and
 their hosts are disturbed by nothing but what the user asks for: commands of their own, and what the
@@ -30,9 +30,13 @@ class ExternalEnvironment(RealTime):
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options)
         if options.addresses is None:
-            raise UsageError("--env external: give --nodes host:port,…")
+            raise UsageError(
+                "--env external requires the addresses of the servers; pass --nodes host:port,…"
+            )
         if options.first_port is not None:
-            raise UsageError("--port is for servers that the harness starts: leave it out")
+            raise UsageError(
+                "--port applies only to servers that the harness starts; remove the option"
+            )
         options.refuse_place(self.name)
         parsed = parse_nodes(options.addresses)
         self._addresses = dict(zip(node_names(len(parsed)), parsed, strict=True))

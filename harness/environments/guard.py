@@ -43,7 +43,7 @@ def journals() -> Path:
     folder = Path(tempfile.gettempdir()) / f"harness-guards-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.is_symlink() or folder.stat().st_uid != os.getuid():
-        raise PermissionError(f"{folder} is not this user's own folder")
+        raise PermissionError(f"{folder} is a symbolic link or belongs to another user")
     return folder
 
 
@@ -81,14 +81,16 @@ class Guard:
     async def _tell(self, what: dict[str, object]) -> None:
         process = self._process
         if process is None or process.stdin is None or process.stdout is None:
-            raise EnvironmentFailed("the guard process is not running")
+            raise EnvironmentFailed("the cleanup guard process is not running")
         try:
             async with self._lock, asyncio.timeout(10):
                 process.stdin.write(json.dumps(what).encode() + b"\n")
                 if not await process.stdout.readline():
-                    raise EnvironmentFailed(f"the guard process ended; see {self._log}")
+                    raise EnvironmentFailed(f"the cleanup guard process exited; see {self._log}")
         except (TimeoutError, OSError) as e:
-            raise EnvironmentFailed(f"the guard process did not answer; see {self._log}") from e
+            raise EnvironmentFailed(
+                f"the cleanup guard process did not respond; see {self._log}"
+            ) from e
 
     @property
     def ended(self) -> bool:
@@ -103,7 +105,7 @@ class Guard:
         await process.wait()  # each of its commands has a time limit
         if process.returncode != 0:
             echo(
-                f"could not take back what the run did, see {self._log}: mend that, then call "
+                f"could not clean up after the run; fix the problem shown in {self._log}, then run "
                 "`harness doctor --clean`",
                 err=True,
             )
@@ -113,7 +115,7 @@ def take_over() -> None:
     """Do what is left of earlier runs; say what could not be done. It is tried once: a server that
     is gone for good must not hold up each run."""
     for line in clean_leftovers(tries=1):
-        echo(f"of an earlier run: {line}", err=True)
+        echo(f"cleaning up after an earlier run: {line}", err=True)
 
 
 def clean_leftovers(tries: int = TRIES) -> list[str]:
@@ -125,7 +127,10 @@ def clean_leftovers(tries: int = TRIES) -> list[str]:
             if journal.stat().st_size == 0:  # its guard is about to lock it
                 continue
             left = undo(_registered(file.read().decode().splitlines()), tries)
-            failed += [f"{said}; it is tried again until {journal} is deleted" for said in left]
+            failed += [
+                f"{said}; later runs retry this cleanup step until you delete {journal}"
+                for said in left
+            ]
             if not left:
                 journal.unlink(missing_ok=True)
     return failed

@@ -141,7 +141,7 @@ async def connected(to: Address) -> socket.socket:
         found: Sequence[Found] = [(socket.AF_UNIX, socket.SOCK_STREAM, 0, "", to[0])]
     else:
         found = await _resolved(to)
-    error = OSError(f"{to[0]} has no address")
+    error = OSError(f"the host name {to[0]} does not resolve to an address")
     for family, kind, protocol, _, address in found:
         sock = socket.socket(family, kind, protocol)
         sock.setblocking(False)

@@ -1,4 +1,4 @@
-"""Nodes as processes on this machine, every link through the fault proxy.
+"""Runs the nodes as local processes, and routes all connections through a fault-injecting proxy.
 
 It needs neither root nor containers. Each process and client host reaches each process through its
 own port of the proxy, so that a partition can cut any pair in either direction. No process outlives
@@ -63,8 +63,8 @@ class LocalEnvironment(RealTime, Preloading):
                 self._ports[node] = self._reserved.take(port)
             except OSError as e:
                 raise UsageError(
-                    f"port {port}, meant for {node}, is taken: choose another --port, or leave it "
-                    "out"
+                    f"port {port} for {node} is already in use; choose another --port, or omit the "
+                    "option"
                 ) from e
         await self.open_helpers()
         data = (self._run_dir / "data").absolute()
@@ -94,8 +94,8 @@ class LocalEnvironment(RealTime, Preloading):
     def announce(self, *, bus: bool) -> None:
         if sys.platform != "linux":
             raise UsageError(
-                "--env local: only Linux tells which server calls another one at an address that "
-                "all of them share: give --env docker"
+                "--env local supports this target only on Linux, because other systems cannot "
+                "identify which local server opened a connection; use --env docker"
             )
         self._announces, self._has_bus = True, bus
 

@@ -1,4 +1,4 @@
-"""Nodes as processes in network namespaces of this machine, with real addresses.
+"""Runs each node in its own Linux network namespace, with its own IP address (requires root).
 
 Each process has a namespace of its own, joined to a switch: a bridge in one more namespace, so that
 no bridge and no rule appears among those of the machine, and none of its rules reaches the bridge.
@@ -49,7 +49,10 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
         options.refuse_addresses(self.name)
         options.refuse_place(self.name)
         if options.first_port is not None:
-            raise UsageError("--port: nodes have addresses of their own and use 6379: leave it out")
+            raise UsageError(
+                "--port does not apply to --env netns, because each node has its own IP address "
+                "and uses port 6379; remove the option"
+            )
         if not options.only_listed:
             _require_this_machine()
         self.nodes = node_names(options.nodes)
@@ -126,7 +129,7 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
                         _address(own, inner, address)
                     self._addresses[host] = address
         except (NetlinkError, OSError) as e:
-            raise EnvironmentFailed(f"can't make network namespaces: {e}") from e
+            raise EnvironmentFailed(f"cannot create network namespaces: {e}") from e
 
     # --- processes
 
@@ -195,7 +198,8 @@ def _require_this_machine() -> None:
     """Raise `UsageError` if this machine lacks something."""
     if sys.platform != "linux" or os.geteuid() != 0:
         raise UsageError(
-            "--env netns creates network namespaces: run it as root, or give --env local"
+            "--env netns requires root on Linux to create network namespaces; run as root, or use "
+            "--env local"
         )
     require("nft", "nsenter", "ip", "tc")
 

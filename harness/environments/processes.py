@@ -122,7 +122,9 @@ class Processes:
     async def start(self, spec: ProcessSpec, *prefix: str) -> None:
         """Start a process. `prefix`: the command before its own. Raises `EnvironmentFailed`."""
         if not spec.argv:
-            raise EnvironmentFailed(f"{spec.name} can't run as a real process")
+            raise EnvironmentFailed(
+                f"{spec.name} has no command line, so it cannot run as a real process"
+            )
         await self._await_record(spec.name)  # before the log grows
         marker = new_marker()
         logs = self._run_dir / "logs" / spec.node
@@ -143,7 +145,7 @@ class Processes:
                     preexec_fn=_prepare_child(os.getpid(), marker),
                 )
         except OSError as e:
-            raise EnvironmentFailed(f"{spec.name}: can't run {spec.argv[0]}: {e.strerror}") from e
+            raise EnvironmentFailed(f"{spec.name}: cannot run {spec.argv[0]}: {e.strerror}") from e
         self._log_began(spec.name, logs / f"{spec.name}.log")
         running = self._running[spec.name] = _Running(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))

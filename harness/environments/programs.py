@@ -114,5 +114,8 @@ class Programs:
         None if it does."""
         code = self._traffic.end_recording()
         if code == errno.EFBIG:
-            return f"it was more than {MOST_COMMANDS:,} commands, or {MOST_BYTES >> 30} GiB"
+            return (
+                f"the traffic exceeded the recording limit of {MOST_COMMANDS:,} commands or "
+                f"{MOST_BYTES >> 30} GiB"
+            )
         return os.strerror(code) if code else None

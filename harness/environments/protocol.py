@@ -59,8 +59,8 @@ class EnvironmentOptions:
         """Raise `UsageError` if addresses are given: for environments that start their nodes."""
         if self.addresses is not None:
             raise UsageError(
-                f"--nodes {self.addresses}: --env {name} starts its own nodes: give how many, or "
-                "leave out --env"
+                f"--nodes {self.addresses}: --env {name} starts its own nodes and does not accept "
+                "addresses; pass a number of nodes, or omit --env"
             )
 
     def refuse_place(self, name: str, *takes: str) -> None:
@@ -68,7 +68,7 @@ class EnvironmentOptions:
         `takes`: the flags of others that it takes."""
         for option in given(self.place):
             if name not in option.environments and option.flag not in takes:
-                raise UsageError(f"{option.flag} is not an option of --env {name}")
+                raise UsageError(f"{option.flag} cannot be used with --env {name}")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -91,7 +91,10 @@ class ProcessSpec:
         """Raise TypeError here, where a target makes it, not where the process is started."""
         for word in (*self.argv, *self.env.values()):
             if not isinstance(word, str | PathLike):
-                raise TypeError(f"{word!r} is not a text, as arguments and variables are")
+                raise TypeError(
+                    "the arguments and environment variables of a process must be strings, not "
+                    f"{word!r}"
+                )
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -57,19 +57,21 @@ class ProxyControl:
             if future is None or future.done():
                 continue
             if "error" in answer:
-                future.set_exception(EnvironmentFailed(f"proxy: {answer['error']}"))
+                future.set_exception(
+                    EnvironmentFailed(f"the fault proxy reported an error: {answer['error']}")
+                )
             else:
                 future.set_result(answer["ok"])
         for future in self._answers.values():
             if not future.done():
-                future.set_exception(EnvironmentFailed(f"the proxy ended; see {self._log}"))
+                future.set_exception(EnvironmentFailed(f"the fault proxy exited; see {self._log}"))
         self._answers.clear()
         self.ended = True
 
     async def ask(self, do: str, **args: Any) -> Any:
         process = self._process
         if process is None or process.stdin is None or process.returncode is not None:
-            raise EnvironmentFailed(f"the proxy is not running; see {self._log}")
+            raise EnvironmentFailed(f"the fault proxy is not running; see {self._log}")
         self._ids += 1
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._answers[self._ids] = future
@@ -79,7 +81,7 @@ class ProxyControl:
             async with asyncio.timeout(30):
                 return await future
         except (TimeoutError, OSError) as e:
-            raise EnvironmentFailed(f"the proxy did not answer; see {self._log}") from e
+            raise EnvironmentFailed(f"the fault proxy did not respond; see {self._log}") from e
 
     async def link(self, source: str, sink: str, to: Address) -> int:
         """Open a port of this machine on which `source` reaches `sink`, and return it."""

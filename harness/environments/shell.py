@@ -44,19 +44,19 @@ class LocalShell:
                 start_new_session=True,  # Ctrl-C is for the harness
             )
         except OSError as e:
-            raise EnvironmentFailed(f"can't run {argv[0]}: {e.strerror}") from e
+            raise EnvironmentFailed(f"cannot run {argv[0]}: {e.strerror}") from e
         try:
             async with asyncio.timeout(SCRIPT_S):
                 out, error = await process.communicate(script.encode())
         except TimeoutError as e:
-            raise EnvironmentFailed(f"{' '.join(argv)} took more than {SCRIPT_S:g} s") from e
+            raise EnvironmentFailed(f"{' '.join(argv)} timed out after {SCRIPT_S:g} s") from e
         finally:
             if process.returncode is None:
                 with contextlib.suppress(PermissionError):  # sudo's
                     process.kill()
                     await process.wait()
         if process.returncode != 0:
-            said = error.decode(errors="replace").strip().splitlines() or ["it says nothing"]
+            said = error.decode(errors="replace").strip().splitlines() or ["no error output"]
             raise EnvironmentFailed(f"{argv[0]}: exit code {process.returncode}: {said[0]}")
         return out.decode(errors="replace")
 
@@ -71,7 +71,7 @@ def as_root() -> Sequence[str]:
         asked = subprocess.run(["sudo", "-n", "true"], capture_output=True, check=False, timeout=10)
         if asked.returncode == 0:
             return ("sudo", "-n")
-    raise UsageError("it needs root: run as root, or allow sudo without a password")
+    raise UsageError("this requires root privileges; run as root, or allow sudo without a password")
 
 
 def require(*tools: str) -> None:
@@ -79,4 +79,4 @@ def require(*tools: str) -> None:
     packages = {"nft": "nftables", "ip": "iproute2", "tc": "iproute2", "nsenter": "util-linux"}
     for tool in tools:
         if shutil.which(tool) is None:
-            raise UsageError(f"{tool} is not on PATH: install the package {packages[tool]}")
+            raise UsageError(f"{tool} is not on PATH; install the package {packages[tool]}")

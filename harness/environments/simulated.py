@@ -1,4 +1,4 @@
-"""Nodes in a simulated world: one process, one thread, virtual time, a run determined by its seed.
+"""Runs the nodes in a deterministic simulation with virtual time, reproducible from the seed.
 
 The runner, its clients and the nemesis run on the same loop but on none of the machines: clients
 connect from client hosts (`n1@c2`), the harness itself as operator, by links that are never cut.
@@ -92,7 +92,10 @@ class SimulatedEnvironment:
     def __init__(self, options: EnvironmentOptions) -> None:
         options.refuse_addresses(self.name)
         if options.first_port is not None:
-            raise UsageError("--port: simulated servers don't use ports of this machine")
+            raise UsageError(
+                "--port does not apply to --env simulated, because simulated servers use no real "
+                "ports; remove the option"
+            )
         shape = options.world or World()
         delays = Delays(
             low_ns=shape.low_ns,
@@ -192,7 +195,9 @@ class SimulatedEnvironment:
 
     async def start(self, spec: ProcessSpec) -> None:
         if spec.main is None:
-            raise UsageError(f"{spec.name} can't be simulated: it is a program")
+            raise UsageError(
+                f"{spec.name} is an external program, so it cannot run in the simulator"
+            )
         if not callable(spec.main) or not inspect.iscoroutinefunction(
             getattr(spec.main, "func", spec.main)
         ):

@@ -120,7 +120,7 @@ class SimulatedDisk:
         file = self._file(name)
         check_range(name, size)
         if size > len(file.cached):
-            raise OSError(errno.EINVAL, "can't truncate beyond the end of the file", name)
+            raise OSError(errno.EINVAL, "cannot truncate beyond the end of the file", name)
         del file.cached[size:]
         file.pending.append(size)
         self._note(f"truncate {name} {size}")

@@ -145,17 +145,22 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         gc.collect(0 if self._collected % FULL_EVERY else 2)
 
     def _starve(self) -> NoReturn:
-        raise Deadlock(f"deadlock: no event is pending{self.tasks_by_process()}")
+        raise Deadlock(
+            "the simulation is deadlocked: all tasks are waiting and no event is "
+            f"pending{self.tasks_by_process()}"
+        )
 
     def _fall_silent(self) -> NoReturn:
         raise Livelock(
-            f"nothing reached the harness for an hour of simulated time{self.tasks_by_process()}"
+            "the simulation is stuck: the harness received no event for one hour of simulated "
+            f"time{self.tasks_by_process()}"
         )
 
     def _stand_still(self) -> NoReturn:
         raise Livelock(
-            f"time stands still at {(self.now_ns - START_NS) / 1e9:.9f} s: "
-            f"a million steps in one instant{self.tasks_by_process()}"
+            "the simulation is in a livelock: a million steps ran at "
+            f"{(self.now_ns - START_NS) / 1e9:.9f} s without simulated time "
+            f"advancing{self.tasks_by_process()}"
         )
 
     def _raised(self, process: Process | None, error: BaseException, call: Any) -> None:

@@ -58,4 +58,4 @@ class Trace:
         try:
             yield
         except OSError as e:
-            raise HistoryError(f"can't write {self._path}: {e.strerror}") from e
+            raise HistoryError(f"cannot write {self._path}: {e.strerror}") from e

@@ -213,7 +213,7 @@ BAD = {
     "run --target harness.history:Op": "is not a target: it has no promises",
     "run --workload wait --concurrency 1": "requires --concurrency 2 or more",
     "run --nodes 99": "--nodes must be between 1 and 20",
-    "run --nodes CLOSED --port 7000": "--port is for servers that the harness starts",
+    "run --nodes CLOSED --port 7000": "--port applies only to servers that the harness starts",
     "run --tls": "--tls requires either running servers",
     "run --tls-cert c.pem": "--tls-cert applies only to servers that are already running",
     "run --tls-ca c.pem --driver redis-py": "--tls-ca applies only to servers that are",
@@ -229,9 +229,9 @@ BAD = {
     "run --nodes localhost:x": "'localhost:x' is not a valid address",
     "run --nodes CLOSED --nemesis kill": "the external environment cannot kill processes",
     "run --nodes CLOSED --nemesis partition-ring": "between nodes (supported by: docker, ",
-    "run --env external": "--env external: give --nodes host:port",
+    "run --env external": "--env external requires the addresses of the servers",
     "run --env mars": "unknown environment 'mars'; available: docker, docker-attached, external,",
-    "run --env local --nodes CLOSED": "--env local starts its own nodes: give how many",
+    "run --env local --nodes CLOSED": "--env local starts its own nodes and does not accept",
     "run --plan missing.json": "--plan: cannot read missing.json: No such file",
     "run --nemesis os:path": "cannot load the fault 'os:path': it is not a class",
     "run --nemesis harness.history:Op": "is not a fault: it has no name, traits, takes",
@@ -320,8 +320,8 @@ def test_a_taken_port_is_named(harness: Harness) -> None:
         port = s.getsockname()[1]
         code, _, err = harness(*SHORT, "--port", str(port))
     assert code == 254
-    assert err == (f"harness: port {port}, meant for n1, is taken: choose another --port, or "
-                   "leave it out\n")  # fmt: skip
+    assert err == (f"harness: port {port} for n1 is already in use; choose another --port, or "
+                   "omit the option\n")  # fmt: skip
 
 
 def test_the_environment_variable_takes_precedence_over_path(

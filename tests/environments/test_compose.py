@@ -96,7 +96,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     options = (*SHORT, "--compose-project", "watched", "--time-limit", "6", "--plan", "plan.json")
     ran = harness(tmp_path, *options, prefix=engine.prefix, env=engine.env)
     assert ran.code in (0, 1), ran.out + ran.err  # what had not reached a replica may be lost
-    assert "left out: watched-cache-1, which no Sentinel watches" in ran.err
+    assert "ignoring container watched-cache-1, which no Sentinel monitors" in ran.err
     assert "--target sentinel" in ran.out
     assert "1 failover" in ran.out
     for claim in ("recovers", "copies", "coverage"):
@@ -106,7 +106,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     alone = ("--compose-project", "watched", "--label", "com.docker.compose.service=redis")
     ran = harness(tmp_path, *alone, "--target", "sentinel", prefix=engine.prefix, env=engine.env)
     assert ran.code == 254
-    assert "may replace the primary beside the harness" in ran.err
+    assert "a failover may happen without the harness" in ran.err
     assert "no Sentinel is running in these containers" in ran.err
 
 
@@ -148,7 +148,7 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     engine.compose(made, "alone", {"redis": server(binary)})
     monkeypatch.setattr(found, "START_S", 0)
     monkeypatch.setattr(found, "PROBE_S", 0.3)
-    with pytest.raises(UsageError, match="run the harness there, from its image") as refused:
+    with pytest.raises(UsageError, match="run the harness there from its Docker image") as refused:
         found.find(engine.client(), [f"{found.COMPOSE_PROJECT}=alone"], None, Credentials())
     assert str(refused.value).endswith(f"{BESIDE} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")

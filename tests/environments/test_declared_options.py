@@ -63,7 +63,7 @@ def test_an_installed_environment_has_options_that_no_central_file_knows(install
         254, "harness: --racks already sets the number of nodes, one per rack: remove --nodes\n"
     )  # fmt: skip
     ran = harness(installed, "run", "--racks", "a,b", "--env", "local")
-    assert ran.stderr == "harness: --racks is not an option of --env local\n"
+    assert ran.stderr == "harness: --racks cannot be used with --env local\n"
 
 
 def test_an_installed_environment_is_listed_with_its_options(installed: Path) -> None:

@@ -148,7 +148,7 @@ def test_a_replica_that_refuses_the_login_is_not_left_out(engine: Engine, tmp_pa
                    {"redis": server, "replica": follows, "cache": cache})  # fmt: skip
     ran = run(engine, tmp_path, "--compose-project", "locked")
     assert ran.code == 254
-    assert "locked-replica-1 refuses the login that locked-redis-1 accepts" in ran.err
+    assert "locked-replica-1 rejects the credentials that locked-redis-1 accepts" in ran.err
 
 
 def test_a_container_of_several_networks_loses_all_and_gets_them_back(
@@ -248,14 +248,14 @@ def test_the_control_path_is_cut_by_nothing(engine: Engine, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        (("--label", "nobody=has-it"), "no container runs with the label nobody=has-it"),
-        (("--image", "no.such.registry/image:1"), "no such image here, and it can't be had"),
+        (("--label", "nobody=has-it"), "no running container has the label nobody=has-it"),
+        (("--image", "no.such.registry/image:1"), "not available locally, and cannot be pulled"),
         (
             ("--compose-project", "p", "--image", "redis"),
-            "--image is not an option of",
+            "--image cannot be used with",
         ),
-        (("--hosts", "a,b,c"), "--hosts is not an option of --env docker"),
-        (("--port", "7000"), "--port: containers have addresses of their own"),
+        (("--hosts", "a,b,c"), "--hosts cannot be used with --env docker"),
+        (("--port", "7000"), "--port does not apply to --env docker"),
     ],
 )
 def test_wrong_options_are_refused_in_a_line(
@@ -271,5 +271,5 @@ def test_wrong_options_are_refused_in_a_line(
 def test_without_an_engine_it_says_what_to_do(tmp_path: Path) -> None:
     ran = harness(tmp_path, *DOCKER, env={"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
     assert ran.code == 254
-    assert "no Docker engine answers: start dockerd, or set DOCKER_HOST" in ran.err
+    assert "cannot connect to Docker; start dockerd, or set DOCKER_HOST" in ran.err
     assert len(ran.complaints()) == 1

@@ -178,5 +178,5 @@ def test_containers_without_the_library_are_told_how_to_get_it(
                   prefix=engine.prefix, env=engine.env)  # fmt: skip
     assert ran.code == 254
     (line,) = ran.complaints()
-    assert f'service cache, and start it again: `volumes: ["{library()}:/libharness' in line
+    assert f'service cache and restart it: `volumes: ["{library()}:/libharness' in line
     assert "`environment: {LD_PRELOAD: /libharness-preload.so, HARNESS_DATA: /data}`" in line

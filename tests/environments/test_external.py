@@ -227,7 +227,7 @@ def test_the_command_that_repeats_a_run_names_the_place_and_the_users_faults() -
         "--env", "docker-attached", "--compose-project", "shop", "--label=a=b", "--label=c=d",
         "--fault-command", "mine", "begin=a b;heal=c;probe=d",
     ]  # fmt: skip
-    with pytest.raises(UsageError, match="with --hosts each host is a node"):
+    with pytest.raises(UsageError, match="--hosts already sets the number of nodes"):
         Spec(nodes=5, place=Place(hosts="a,b,c"))
 
 

@@ -154,7 +154,7 @@ def test_a_queue_of_somebody_else_is_left_alone(pair: Pair) -> None:
     before = queue()
     delay = shaping.Delay(sink=Endpoint(addresses=("10.9.0.2",)), delay_ms=1, jitter_ms=0,
                           bytes_per_s=0)  # fmt: skip
-    with pytest.raises(EnvironmentFailed, match="configured by somebody else"):
+    with pytest.raises(EnvironmentFailed, match="already has a custom tc qdisc"):
         pair.run(0, shaping.slow_script("harness_t", [delay], "pfifo"))
     assert "htb 5:" in before
     assert queue() == before
@@ -170,5 +170,5 @@ def test_netem_is_asked_for_what_a_delay_says() -> None:
 def test_scripts_that_fail_say_why(tmp_path: Path) -> None:
     with pytest.raises(EnvironmentFailed, match="exit code 3: no such thing"):
         asyncio.run(LocalShell().run("echo no such thing >&2; exit 3"))
-    with pytest.raises(EnvironmentFailed, match="can't run nosuchprogram"):
+    with pytest.raises(EnvironmentFailed, match="cannot run nosuchprogram"):
         asyncio.run(LocalShell("nosuchprogram").run("true"))

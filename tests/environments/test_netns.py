@@ -72,14 +72,14 @@ def test_without_root_it_is_refused_in_a_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(UsageError, match="run it as root, or give --env local"):
+    with pytest.raises(UsageError, match="run as root, or use --env local"):
         NetnsEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
 
 
 def test_options_of_other_places_are_refused_in_a_line(tmp_path: Path, refused: Refused) -> None:
     for options, said in (
-        (("--env", "netns", "--image", "redis"), "--image is not an option of --env netns"),
-        (("--env", "netns", "--port", "7000"), "--port: nodes have addresses of their own"),
+        (("--env", "netns", "--image", "redis"), "--image cannot be used with --env netns"),
+        (("--env", "netns", "--port", "7000"), "--port does not apply to --env netns"),
         (("--env", "netns", "--nodes", "./none.sock"), "--env netns starts its own nodes"),
     ):
         code, line = refused(*options)

@@ -26,8 +26,8 @@ SENTINEL = container("sentinel", "10.0.0.9")
 @pytest.mark.parametrize(
     ("told", "watched", "left_out"),
     [
-        ({"shop": {"10.0.0.0", "alias-db2"}}, ["db1", "db2"], "cache, which no Sentinel watches"),
-        ({"other": {"10.9.9.9"}}, [], "sentinel, a Sentinel of other servers"),
+        ({"shop": {"10.0.0.0", "alias-db2"}}, ["db1", "db2"], "cache, which no Sentinel monitors"),
+        ({"other": {"10.9.9.9"}}, [], "sentinel, a Sentinel that monitors other servers"),
         ({"shop": {"db1", "db2"}, "elsewhere": {"10.9.9.9"}}, ["db1", "db2"], "cache"),
     ],
 )
@@ -35,13 +35,13 @@ def test_nodes_are_those_that_sentinels_watch(monkeypatch, capsys, told, watched
     monkeypatch.setattr(found, "_told", lambda sentinel, credentials: iter(told.items()))
     its = found._watched(NODES, [SENTINEL], Credentials())
     assert [each.container.name for each in its] == watched
-    assert f"left out: {left_out}" in capsys.readouterr().err
+    assert f"ignoring container {left_out}" in capsys.readouterr().err
 
 
 def test_sentinels_of_two_primaries_are_refused(monkeypatch):
     told = {"shop": {"db1"}, "cache": {"cache"}}
     monkeypatch.setattr(found, "_told", lambda sentinel, credentials: iter(told.items()))
-    with pytest.raises(UsageError, match="the Sentinels watch shop, cache: select"):
+    with pytest.raises(UsageError, match="several primaries \\(shop, cache\\); use --label"):
         found._watched(NODES, [SENTINEL], Credentials())
 
 

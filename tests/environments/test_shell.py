@@ -18,7 +18,7 @@ def test_commands_that_need_root_get_sudo_only_for_other_users(
     assert ask() == ()
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(UsageError, match="needs root"):
+    with pytest.raises(UsageError, match="requires root"):
         ask()
     for code, found in ((1, None), (0, ("sudo", "-n"))):
         (tmp_path / "sudo").write_text(f"#!/bin/sh\nexit {code}\n")

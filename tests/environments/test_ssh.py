@@ -180,8 +180,8 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
     subprocess.run(["sv", "-w", "5", "force-stop", stopped], check=True, capture_output=True)
     before = settled(ssh)
     for name, code, said in (
-        ("redis", 254, "the service does not run on"),
-        ("nothing-like-it", 253, "no supervisor runs a service nothing-like-it"),
+        ("redis", 254, "the service is not running on"),
+        ("nothing-like-it", 253, "have no service named nothing-like-it"),
     ):
         ran = harness(tmp_path, *options, name)
         assert (ran.code, len(ran.complaints())) == (code, 1), ran.err
@@ -213,24 +213,27 @@ def test_hosts_that_are_not_the_known_ones_are_refused(ssh: SshHosts, tmp_path: 
                    check=True)  # fmt: skip
     key = (tmp_path / "key.pub").read_text().split()[1]
     another.write_text("".join(f"{address} ssh-ed25519 {key}\n" for address in ssh.addresses))
-    for file, said in ((unknown, "its key is unknown"), (another, "its key is not the one in")):
+    for file, said in (
+        (unknown, "host key is unknown"),
+        (another, "host key does not match the key in"),
+    ):
         ran = harness(tmp_path, *SSH, *ssh.options[:-1], str(file))
         assert (ran.code, len(ran.complaints())) == (254, 1), ran.err
         assert said in ran.err
     ran = harness(tmp_path, *SSH, *ssh.options[:2], "--identity", str(tmp_path / "key"),
                   *ssh.options[4:])  # fmt: skip
     assert ran.code == 254
-    assert "it refuses the login" in ran.err
+    assert "SSH authentication failed" in ran.err
 
 
 @pytest.mark.parametrize(
     ("options", "code", "said"),
     [
-        ((), 254, "give --hosts"),
-        (("--hosts", "a,a"), 254, "each host may be given once"),
-        (("--hosts", "a:b:c"), 254, "is not [user@]host[:port]"),
-        (("--hosts", "127.0.0.1:{closed}"), 253, "can't be reached"),
-        (("--hosts", "a,b", "--nodes", "3"), 254, "with --hosts each host is a node"),
+        ((), 254, "requires --hosts"),
+        (("--hosts", "a,a"), 254, "listed more than once"),
+        (("--hosts", "a:b:c"), 254, "is not a valid host; expected [user@]host[:port]"),
+        (("--hosts", "127.0.0.1:{closed}"), 253, "cannot reach host"),
+        (("--hosts", "a,b", "--nodes", "3"), 254, "--hosts already sets the number of nodes"),
     ],
 )
 def test_wrong_options_are_refused_in_a_line(

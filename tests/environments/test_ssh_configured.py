@@ -20,7 +20,7 @@ from tests.support.hosts import SshHosts
 
 
 def asked(folder: Path, text: str, host: str = "db1") -> Configured:
-    require(shutil.which("ssh"), "there is no ssh program")
+    require(shutil.which("ssh"), "ssh is not installed")
     file = folder / "config"
     file.write_text(text)
     return configured(parse_hosts(host)[0], file=file)
@@ -70,7 +70,7 @@ def test_the_way_over_another_host_is_taken(line: str, proxy: str | None, tmp_pa
 
 
 def test_settings_that_openssh_refuses_are_told(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="`ssh -G` refuses the configuration"):
+    with pytest.raises(UsageError, match="`ssh -G` rejected the SSH configuration"):
         asked(tmp_path, "Host db1\n  NoSuchSetting yes\n")
 
 
@@ -81,7 +81,7 @@ def test_without_the_program_the_file_is_read_with_a_warning(
     file = tmp_path / "config"
     file.write_text("Host db1\n  HostName 10.1.2.3\n")
     assert configured(Login("db1", "db1", None, None), file=file).host == "10.1.2.3"
-    assert "there is no ssh program" in capfd.readouterr().err
+    assert "ssh is not installed" in capfd.readouterr().err
     found = configured(Login("db1", "db1", None, None), file=tmp_path / "missing")
     assert (found.host, found.port, found.user) == ("db1", 22, None)
 

@@ -92,7 +92,7 @@ def test_nothing_is_started_where_everything_was_taken_back(folder: Path) -> Non
     wait_until((folder / "data" / "n1" / "started").exists)
     assert sh(scripts.undo(str(folder), "harness_test")).returncode == 0
     done = sh(start)
-    assert (done.returncode, done.stderr) == (1, "the watchdog has taken everything back\n")
+    assert (done.returncode, done.stderr) == (1, "the watchdog has already ended this run\n")
     assert not folder.exists()
 
 
@@ -102,7 +102,10 @@ def test_a_service_that_does_not_stay_up_is_told() -> None:
         "service_start() { sleep 0.2 & pid=$!; }\nservice_alive() { [ -e /proc/$pid ]; }\npid=x\n"
     )
     done = sh(functions + supervisors.RESTORE)
-    assert (done.returncode, done.stderr) == (1, "the service does not stay up: \n")
+    assert (done.returncode, done.stderr) == (
+        1,
+        "the service keeps exiting after it is started: \n",
+    )
 
 
 def test_the_ports_of_a_server_are_those_of_its_sockets(tmp_path: Path) -> None:

@@ -116,7 +116,7 @@ def test_time_that_stands_still_is_a_livelock() -> None:
         start(w, "a", spin)
         await asyncio.sleep(1)
 
-    with pytest.raises(Livelock, match=r"time stands still at 0\.000000000 s.*a/main at"):
+    with pytest.raises(Livelock, match=r"a million steps ran at 0\.000000000 s.*a/main at"):
         w.run(main())
 
 
@@ -160,7 +160,7 @@ def test_an_hour_without_input_to_the_harness_is_a_livelock() -> None:
         start(w, "a", ping)
         await asyncio.Event().wait()
 
-    with pytest.raises(Livelock, match="nothing reached the harness"):
+    with pytest.raises(Livelock, match="the harness received no event"):
         w.run(main())
 
 

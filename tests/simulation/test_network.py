@@ -455,7 +455,7 @@ def test_idle_connections_with_keep_alive_do_not_hide_a_deadlock() -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         await asyncio.Event().wait()
 
-    with pytest.raises(Livelock, match="nothing reached the harness"):
+    with pytest.raises(Livelock, match="the harness received no event"):
         w.run(main())
 
 

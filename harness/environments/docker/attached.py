@@ -1,4 +1,4 @@
-"""Nodes in containers that somebody has running: killed, paused, cut off, and given back.
+"""Injects faults into Docker containers that are already running, and restores them afterwards.
 
 They are found by the label of a compose project, or by any label. Nothing about them is changed but
 what a fault does, and that is taken back when it is healed, and when the run ends in any way.
@@ -68,7 +68,10 @@ class AttachedContainers(OnRealNetwork, Preloading):
         if options.place.compose_project is not None:
             labels.append(f"{COMPOSE_PROJECT}={options.place.compose_project}")
         if not labels:
-            raise UsageError("--env docker-attached: give --compose-project or --label")
+            raise UsageError(
+                "--env docker-attached requires --compose-project or --label to select the "
+                "containers"
+            )
         self.nodes = node_names(options.nodes)
         self.sentinels: Sequence[str] = ()
         self._network_name = ""
@@ -110,13 +113,16 @@ class AttachedContainers(OnRealNetwork, Preloading):
             return
         if process not in self._others:
             raise UsageError(
-                f"no container is the service {process}: there are {', '.join(self._others) or 0} "
-                "beside the nodes"
+                f"no container belongs to the service {process!r}; containers other than the "
+                f"database nodes: {', '.join(self._others) or 'none'}"
             )
         container = self._containers[process] = self._others[process]
         refuse_removed(container)
         if not container.attrs["NetworkSettings"]["Networks"].get(self._network_name):
-            raise UsageError(f"{container.name} is not on the nodes' network {self._network_name}")
+            raise UsageError(
+                f"container {container.name} is not connected to {self._network_name}, the Docker "
+                "network of the database nodes"
+            )
         self._ports.setdefault(process, candidates(container)[0])
         self.processes[process] = process
         self._addresses[process] = self._where(process)[0]
@@ -139,7 +145,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
         found = [s[kind] for s in own for kind in ("IPAddress", "GlobalIPv6Address") if s[kind]]
         if not found:
             name = self._containers[node].name
-            raise EnvironmentFailed(f"container {name} has no address: it does not run")
+            raise EnvironmentFailed(f"container {name} has no IP address because it is not running")
         return tuple(dict.fromkeys(found))
 
     async def open(self) -> None:
@@ -237,7 +243,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
         if process not in self._logging:
-            return "its log is with its logging driver"
+            return "its log is not available here; see the container's Docker logging driver"
         return tail(await self._logged(process), lines)
 
     async def _logged(self, process: str, until: float | None = None) -> str:

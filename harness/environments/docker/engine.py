@@ -58,7 +58,7 @@ def connect() -> Any:
         client.ping()
     except (DockerException, OSError) as e:
         raise UsageError(
-            f"no Docker engine answers: start dockerd, or set DOCKER_HOST ({_first_line(e)})"
+            f"cannot connect to Docker; start dockerd, or set DOCKER_HOST ({_first_line(e)})"
         ) from e
     return client
 
@@ -66,8 +66,8 @@ def connect() -> Any:
 def elsewhere(why: str) -> UsageError:
     """Return the error for an engine whose containers are out of reach."""
     return UsageError(
-        f"{why}: the engine runs on another machine, or in a virtual one: run the harness there, "
-        f"from its image (docs/environments.md): {BESIDE} run …"
+        f"{why}: the Docker engine runs on another machine or in a virtual machine; run the "
+        f"harness there from its Docker image (see docs/environments.md): {BESIDE} run …"
     )
 
 
@@ -86,12 +86,14 @@ def ends_here(gateways: Iterable[str]) -> bool:
 def require_tools() -> None:
     """Raise `UsageError` if this machine lacks what cuts the links of containers."""
     if sys.platform != "linux":
-        raise elsewhere("containers need Linux")
+        raise elsewhere("injecting faults into containers requires Linux")
     require("nft", "nsenter")
     try:
         as_root()
     except UsageError as e:
-        raise UsageError(f"--env docker cuts links inside containers' namespaces: {e}") from e
+        raise UsageError(
+            f"--env docker injects network faults inside the network namespaces of containers: {e}"
+        ) from e
 
 
 async def in_thread(call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
@@ -143,7 +145,7 @@ class ContainerShell:
         await in_thread(self._container.reload)
         pid = self._container.attrs["State"]["Pid"]
         if not pid:
-            raise ZoneGone(f"{self._container.name} does not run")
+            raise ZoneGone(f"container {self._container.name} is not running")
         return await LocalShell(*as_root(), "nsenter", "-t", str(pid), "-n").run(script)
 
 
@@ -154,9 +156,11 @@ async def shell_of(container: Any, address: str) -> ContainerShell:
     try:
         there = await shell.run("ip -o address show\n")
     except EnvironmentFailed as e:
-        raise EnvironmentFailed(f"can't enter the network of {container.name}: {e}") from e
+        raise EnvironmentFailed(
+            f"cannot enter the network namespace of container {container.name}: {e}"
+        ) from e
     if f" {address}/" not in there:
-        raise elsewhere(f"{container.name} has no process here")
+        raise elsewhere(f"the process of container {container.name} is not on this machine")
     return shell
 
 

@@ -59,7 +59,7 @@ def find(client: Any, labels: Sequence[str], port: int | None, credentials: Cred
     what = " ".join(labels)
     containers = client.containers.list(filters={"label": list(labels)}, ignore_removed=True)
     if not containers:
-        raise UsageError(f"no container runs with the label {what}: see `docker ps --all`")
+        raise UsageError(f"no running container has the label {what}; see `docker ps --all`")
     containers.sort(key=lambda c: c.name)
     with ThreadPoolExecutor() as pool:  # whoever is out of reach takes seconds
         asked = list(pool.map(lambda c: _kind_within(c, port, credentials), containers))
@@ -71,16 +71,20 @@ def find(client: Any, labels: Sequence[str], port: int | None, credentials: Cred
     )
     _refuse_strangers(refusing, nodes, credentials)
     if not nodes:
-        none = f"none of {', '.join(c.name for c in containers)} answers as Redis"
+        none = (
+            f"none of the containers {', '.join(c.name for c in containers)} responds as a Redis "
+            "server"
+        )
         if not ends_here(s["Gateway"] for c in containers for s in _networks(c).values()):
             raise elsewhere(none)
-        usual = f"{PORT}, or one that it exposes"
-        raise UsageError(f"{none} on port {port or usual}: give --port")
+        usual = f"{PORT} or an exposed port"
+        raise UsageError(f"{none} on port {port or usual}; set the port with --port")
     watched = _watched(nodes, sentinels, credentials)
     if not watched and any(_heeds_sentinels(node, credentials) for node in nodes):
         echo(
-            "Sentinels that are not in these containers, or refuse the login, watch them, and may "
-            "replace the primary beside the harness: give a login that all have, or a --label",
+            "the nodes are monitored by Sentinels that are outside the selected containers or that "
+            "reject the login, so a failover may happen without the harness; use credentials that "
+            "all Sentinels accept, or a --label that includes them",
             err=True,
         )
     left = [each.container for each in (nodes if watched else sentinels) if each not in watched]
@@ -108,13 +112,14 @@ def _refuse_strangers(
     """Raise `UsageError` if a container that refuses the login is a node."""
     if refusing and not nodes:
         raise UsageError(
-            f"{', '.join(c.name for c in refusing)}: the login is refused: give --user, --password"
+            f"{', '.join(c.name for c in refusing)}: authentication failed; pass --user and "
+            "--password"
         )
     for container in refusing:  # else it is a Sentinel, or a server of somebody else's
         if _replicates(container, nodes, credentials):
             raise UsageError(
-                f"{container.name} refuses the login that {nodes[0].container.name} accepts: give "
-                "one that all have"
+                f"{container.name} rejects the credentials that {nodes[0].container.name} accepts; "
+                "use credentials that all nodes accept"
             )
 
 
@@ -122,8 +127,8 @@ def refuse_removed(container: Any) -> None:
     """Raise `UsageError` for a container that does not outlast its process."""
     if container.attrs["HostConfig"].get("AutoRemove"):
         raise UsageError(
-            f"{container.name} was started with --rm: a kill would remove it with its data; start "
-            "it without"
+            f"container {container.name} was started with --rm, so killing it would delete it and "
+            "its data; start it without --rm"
         )
 
 
@@ -140,14 +145,15 @@ def _watched(
     ours = {name: its for name, its in ours.items() if its}
     if len(ours) > 1:
         raise UsageError(
-            f"the Sentinels watch {', '.join(ours)}: select the containers of one by --label"
+            f"the Sentinels monitor several primaries ({', '.join(ours)}); use --label to select "
+            "the containers of one primary and its replicas"
         )
     watched = next(iter(ours.values()), [])
     told = nodes if watched else sentinels
-    why = "which no Sentinel watches" if watched else "a Sentinel of other servers"
+    why = "which no Sentinel monitors" if watched else "a Sentinel that monitors other servers"
     for each in told:
         if each not in watched:
-            echo(f"left out: {each.container.name}, {why}", err=True)
+            echo(f"ignoring container {each.container.name}, {why}", err=True)
     return watched
 
 
@@ -229,7 +235,10 @@ def common_network(containers: Sequence[Any]) -> str:
     for name, settings in first.items():
         if settings["IPAddress"] and all(other.get(name, {}).get("IPAddress") for other in others):
             return str(name)
-    raise UsageError(f"{', '.join(c.name for c in containers)} share no network with addresses")
+    raise UsageError(
+        f"the containers {', '.join(c.name for c in containers)} have no common Docker network on "
+        "which each has an IP address"
+    )
 
 
 def candidates(container: Any) -> list[int]:

@@ -60,7 +60,10 @@ def named(client: Any, name: str) -> str:
             return str(client.images.pull(repository, tag=tag or "latest").id)
     except (DockerException, tarfile.TarError, OSError) as e:
         said = (str(e).strip().splitlines() or [type(e).__name__])[0][:200]
-        raise UsageError(f"--image {name}: no such image here, and it can't be had: {said}") from e
+        raise UsageError(
+            f"--image {name}: the image is not available locally, and cannot be pulled or loaded: "
+            f"{said}"
+        ) from e
 
 
 def _from_tar(client: Any, path: Path) -> str:

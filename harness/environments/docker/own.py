@@ -1,4 +1,4 @@
-"""Nodes as containers that the run starts, on a network of its own."""
+"""Runs the nodes as new Docker containers on a dedicated network."""
 
 from __future__ import annotations
 
@@ -56,7 +56,10 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         options.refuse_addresses(self.name)
         options.refuse_place(self.name)
         if options.first_port is not None:
-            raise UsageError("--port: containers have addresses of their own: leave it out")
+            raise UsageError(
+                "--port does not apply to --env docker, because each container has its own IP "
+                "address; remove the option"
+            )
         if not options.only_listed:
             require_tools()
         self.nodes = node_names(options.nodes)
@@ -154,7 +157,9 @@ class DockerEnvironment(OnRealNetwork, Preloading):
 
     async def start(self, spec: ProcessSpec) -> None:
         if not spec.argv:
-            raise EnvironmentFailed(f"{spec.name} can't run as a real process")
+            raise EnvironmentFailed(
+                f"{spec.name} has no command line, so it cannot run as a real process"
+            )
         write_files(Path(self.data_dir(spec.name)), spec)
         old = self._containers.pop(spec.name, None)
         if old is not None:
@@ -169,7 +174,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
             if "executable file not found" not in str(e) and "no such file" not in str(e):
                 raise
             raise UsageError(
-                f"the image can't run {spec.argv[0]}: {e}: give --image with one that holds it"
+                f"the Docker image cannot run {spec.argv[0]}: {e}; pass --image with an image that "
+                "contains this program"
             ) from e
         address = self._addresses[spec.name]
         if await state_of(container) == "running":

@@ -26,9 +26,10 @@ def machine_of(container: Any) -> Machine:
     if volume is None or DATA not in variables or NAME not in variables.get("LD_PRELOAD", ""):
         volumes = [f"{library()}:{INSIDE}:ro", *([str(data)] if volume is None else [])]
         raise UsageError(
-            f"{container.name} runs without a disk and clocks of its own: add to the service "
-            f"{service_of(container)}, and start it again: `volumes: {json.dumps(volumes)}` and "
-            f"`environment: {{LD_PRELOAD: {INSIDE}, {DATA}: {data}}}`, which is its data directory"
+            f"container {container.name} does not load the library that injects disk and clock "
+            f"faults; add these settings to the service {service_of(container)} and restart it: "
+            f"`volumes: {json.dumps(volumes)}` and `environment: "
+            f"{{LD_PRELOAD: {INSIDE}, {DATA}: {data}}}`, where {data} is its data directory"
         )
     here = PurePosixPath(mounts[volume]["Source"], data.relative_to(volume))
     return Machine(shell=LocalShell(*as_root()), library=str(library()), data=str(here))

@@ -15,13 +15,15 @@ from harness.environments.preload.orders import OWN
 
 # In the order of `enum Bypass` in machine.h.
 BYPASSES: Final = (
-    "the server synced by a direct system call",
-    "the server changed a data file by a direct system call",
+    "the server synced a file with a direct system call that bypasses libc",
+    "the server changed a data file with a direct system call that bypasses libc",
     "the server uses io_uring or asynchronous I/O",
     "the server mapped a data file into memory for writing",
     "the server collapsed or inserted a range of a data file",
 )
-UNWATCHED: Final = "no sync was seen, and this kernel does not report direct system calls"
+UNWATCHED: Final = (
+    "no fsync call was observed, and this kernel cannot report system calls that bypass libc"
+)
 MAX_REASONS: Final = 3
 _UNLISTED: Final = frozenset({OWN, "lost+found"})  # the library skips these folders
 
@@ -102,7 +104,7 @@ class Audit:
         the names of files that may change without the library.
         """
         changes = [
-            f"{name!r} was {how} without the disk library"
+            f"{name!r} was {how} in a way that bypassed the disk fault library"
             for name, how in self._differences(listed, durable)
             if name not in ignored and _UNLISTED.isdisjoint(name.split("/"))
         ]

@@ -26,8 +26,8 @@ class Preloading:
     directories; nothing is loaded unless `preload` was called."""
 
     options: Mapping[str, str] = {
-        SYSTEM: "what a loss of power leaves of a file that replaced another one without a sync: "
-        "its data as on ext4, or maybe nothing as on xfs [ext4]"
+        SYSTEM: "File system that power-loss faults imitate. A file that replaced another file "
+        "without fsync keeps its data on ext4, but may be empty on xfs. [default: ext4]"
     }
     nodes: tuple[str, ...]
     processes: dict[str, str]
@@ -61,8 +61,8 @@ class Preloading:
     def _machine(self, process: str) -> Machine:
         if not self._preloads:
             raise EnvironmentFailed(
-                "the servers were started without a disk and clocks of their own: name the fault "
-                "in --nemesis"
+                "the servers were started without the library that injects disk and clock faults; "
+                "list the fault in --nemesis so that the library is loaded"
             )
         return self.machine(process)
 
@@ -74,7 +74,9 @@ class Preloading:
     def preload(self) -> None:
         orders.library()
         if self.given.own.get(SYSTEM, "ext4") not in SYSTEMS:
-            raise UsageError(f"--env-option {SYSTEM}={self.given.own[SYSTEM]}: give ext4 or xfs")
+            raise UsageError(
+                f"--env-option {SYSTEM}={self.given.own[SYSTEM]}: expected ext4 or xfs"
+            )
         self._preloads = True
 
     async def install_library(self) -> None:
@@ -107,9 +109,9 @@ class Preloading:
         for process in self.nodes if self._preloads else ():
             if not (await self.machine(process).order()).listens:
                 raise UsageError(
-                    f"{process} does not use the library that gives it a disk and clocks: its "
-                    "program is static, calls the kernel by itself as Go does, or is started "
-                    "without LD_PRELOAD; give another one, or other faults"
+                    f"{process} does not use the library that injects disk and clock faults: its "
+                    "binary is statically linked, makes direct system calls (as Go programs do), "
+                    "or is started without LD_PRELOAD; use another binary, or choose other faults"
                 )
 
     # --- disks
@@ -139,7 +141,8 @@ class Preloading:
         counters = await machine.order()
         if counters.unrecorded:
             raise EnvironmentFailed(
-                f"it is not known what {process} has synced: {machine.data}/{OWN} can't be written"
+                f"cannot track which data {process} has synced to disk, because "
+                f"{machine.data}/{OWN} is not writable"
             )
         listed = await machine.shell.run(power.looking(machine.data))
         cache, files = power.seen(listed, renames_write=self.given.own.get(SYSTEM) != "xfs")

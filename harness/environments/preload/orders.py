@@ -21,8 +21,8 @@ def library() -> Path:
     path = Path(_core.__file__).with_name(NAME)
     if not path.is_file():
         raise UsageError(
-            "faults of real disks and clocks need Linux with 64 bits, and this installation has no "
-            f"{NAME}: run the harness there, or give --env simulated"
+            "disk and clock faults on real servers require 64-bit Linux, and this installation has "
+            f"no {NAME}; run the harness on 64-bit Linux, or use --env simulated"
         )
     return path
 
@@ -73,6 +73,8 @@ class Machine:
         said = (await self.shell.run(self.script(order, value))).strip()
         first, *numbers = said.rpartition("\n")[2].split() or [""]
         if first != "harness":
-            why = said.partition("\n")[0][:200] or "it is linked statically"
-            raise EnvironmentFailed(f"sh does not load {self.library}: {why}")
+            why = said.partition("\n")[0][:200] or "sh is statically linked"
+            raise EnvironmentFailed(
+                f"cannot preload the fault injection library {self.library} into sh: {why}"
+            )
         return Counters(*map(int, numbers))

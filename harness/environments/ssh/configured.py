@@ -47,11 +47,14 @@ def parse_hosts(text: str) -> list[Login]:
         user, _, place = part.removeprefix("ssh://").rpartition("@")
         found = _HOST.fullmatch(f"[{place}]" if is_ipv6(place) else place)
         if found is None or "@" in user:
-            raise UsageError(f"--hosts: {part!r} is not [user@]host[:port], as in root@10.0.0.1")
+            raise UsageError(
+                f"--hosts: {part!r} is not a valid host; expected [user@]host[:port], as in "
+                "root@10.0.0.1"
+            )
         port = int(found["port"]) if found["port"] else None
         logins.append(Login(part, found["host"].strip("[]"), user or None, port))
     if len({(login.host, login.port) for login in logins}) < len(logins):
-        raise UsageError(f"--hosts {text}: each host may be given once")
+        raise UsageError(f"--hosts {text}: the same host is listed more than once")
     return logins
 
 
@@ -95,12 +98,12 @@ def _read(login: Login, file: Path | None) -> dict[str, Any]:
         used = (file or FILE).expanduser()
         if not used.is_file():
             return {}
-        echo(f"warning: there is no ssh program: of {used} Include is not followed, and not every "
-             "Match is understood", err=True)  # fmt: skip
+        echo("warning: ssh is not installed, so Include directives and some Match conditions in "
+        f"{used} are ignored", err=True)  # fmt: skip
         try:
             config = paramiko.SSHConfig.from_path(str(used))
         except (paramiko.SSHException, OSError) as e:
-            raise UsageError(f"{used} can't be used: {e}") from e
+            raise UsageError(f"cannot use the SSH configuration {used}: {e}") from e
     return dict(config.lookup(login.host))
 
 
@@ -116,10 +119,10 @@ def _asked(login: Login, file: Path | None) -> str:
             errors="replace", timeout=ASK_S, check=False,
         )  # fmt: skip
     except subprocess.TimeoutExpired as e:
-        raise UsageError(f"--hosts {login.name}: `ssh -G` took more than {ASK_S:g} s") from e
+        raise UsageError(f"--hosts {login.name}: `ssh -G` timed out after {ASK_S:g} s") from e
     if done.returncode != 0:
-        said = (done.stderr.strip().splitlines() or ["it says nothing"])[-1]
-        raise UsageError(f"--hosts {login.name}: `ssh -G` refuses the configuration: {said}")
+        said = (done.stderr.strip().splitlines() or ["no error output"])[-1]
+        raise UsageError(f"--hosts {login.name}: `ssh -G` rejected the SSH configuration: {said}")
     return done.stdout
 
 

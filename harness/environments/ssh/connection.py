@@ -57,7 +57,9 @@ class HostConnection:
         script = "id -u; echo ${SSH_CONNECTION:--}; sudo -n true 2>/dev/null && echo sudo\ntrue\n"
         who = (await self.user.run(script)).split()
         if len(who) < (2 if self.address else 5) or not who[0].isdecimal():
-            raise EnvironmentFailed(f"host {self.login.name}: the login has no POSIX shell")
+            raise EnvironmentFailed(
+                f"host {self.login.name}: the SSH user's login shell is not a POSIX shell"
+            )
         self.uid = who[0]
         if self.address:
             self.here = who[1]  # as the host sees this machine
@@ -73,7 +75,7 @@ class HostConnection:
         client = paramiko.SSHClient()
         client.set_missing_host_key_policy(paramiko.RejectPolicy())
         if self._place.identity is not None and not Path(self._place.identity).is_file():
-            raise UsageError(f"--identity {self._place.identity}: there is no such file")
+            raise UsageError(f"--identity {self._place.identity}: no such file")
         to = configured(login)
         self._load_host_keys(client, to.known_hosts)
         try:
@@ -91,23 +93,23 @@ class HostConnection:
             )
         except paramiko.BadHostKeyException as e:
             raise UsageError(
-                f"--hosts {name}: its key is not the one in known_hosts: it was installed anew, or "
-                "it is another machine"
+                f"--hosts {name}: the SSH host key does not match the key in known_hosts; the host "
+                "was reinstalled, or it is a different machine"
             ) from e
         except paramiko.AuthenticationException as e:
             raise UsageError(
-                f"--hosts {name}: it refuses the login ({e}): give user@, --identity, an agent, or "
-                f"the variable {PASSWORD}"
+                f"--hosts {name}: SSH authentication failed ({e}); specify user@host, pass "
+                f"--identity, use an SSH agent, or set {PASSWORD}"
             ) from e
         except paramiko.SSHException as e:
             if "not found in known_hosts" in str(e):
                 raise UsageError(
-                    f"--hosts {name}: its key is unknown: compare it and add it, as by "
-                    "ssh-keyscan, to ~/.ssh/known_hosts or the file of --known-hosts"
+                    f"--hosts {name}: the SSH host key is unknown; verify the key and add it (for "
+                    "example with ssh-keyscan) to ~/.ssh/known_hosts or to the --known-hosts file"
                 ) from e
             raise EnvironmentFailed(f"host {name}: {self._why(e)}") from e
         except (OSError, EOFError) as e:
-            raise EnvironmentFailed(f"host {name} can't be reached: {self._why(e)}") from e
+            raise EnvironmentFailed(f"cannot reach host {name}: {self._why(e)}") from e
         transport = client.get_transport()
         transport.set_keepalive(KEEPALIVE_S)
         if to.proxy is None:
@@ -138,7 +140,7 @@ class HostConnection:
             raise OSError("not connected")
         transport = self._client.get_transport()
         if transport is None or not transport.is_active():
-            raise OSError("the connection is lost")
+            raise OSError("the SSH connection was lost")
         channel = transport.open_session(timeout=CONNECT_S)
         channel.exec_command(command)
         return channel
@@ -160,7 +162,7 @@ class HostConnection:
             if channel.recv_exit_status() != 0:
                 raise OSError(error)
         except (paramiko.SSHException, OSError, EOFError) as e:
-            raise EnvironmentFailed(f"host {self.login.name}: can't write {to}: {e}") from e
+            raise EnvironmentFailed(f"host {self.login.name}: cannot write {to}: {e}") from e
 
     async def close(self) -> None:
         if self._client is not None:
@@ -183,7 +185,7 @@ class RemoteShell:
     async def run(self, script: str) -> str:
         out, code, error = await self._connection.in_thread(self._run, script)
         if code != 0:
-            said = (error or out).strip().splitlines() or ["it says nothing"]
+            said = (error or out).strip().splitlines() or ["no error output"]
             raise EnvironmentFailed(
                 f"host {self._connection.login.name}: exit code {code}: {said[0][:200]}"
             )
@@ -211,7 +213,9 @@ class RemoteShell:
                 if self._channel is not None:
                     self._channel.close()
                 self._channel = None  # the next script finds a new one, if there is a connection
-                raise EnvironmentFailed(f"host {name}: no answer to a script: {e}") from e
+                raise EnvironmentFailed(
+                    f"host {name}: a script run over SSH did not complete: {e}"
+                ) from e
         return out.decode(errors="replace"), int(code), error.decode(errors="replace")
 
 
@@ -223,13 +227,13 @@ def _read(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[b
         with contextlib.suppress(TimeoutError):
             data = receive(1 << 16)
         if data == b"":
-            raise EOFError("the shell ended")
+            raise EOFError("the remote shell exited")
         found += data or b""
         ended = pattern.search(found, max(0, len(found) - len(data or b"") - 64))
         if ended is not None:
             return found[: ended.start()], ended[1]
         if time.monotonic() > deadline:
-            raise TimeoutError(f"it took more than {SCRIPT_S:g} s")
+            raise TimeoutError(f"timed out after {SCRIPT_S:g} s")
 
 
 if not TYPE_CHECKING:  # what is gone is no name for mypy

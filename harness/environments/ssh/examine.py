@@ -10,7 +10,7 @@ from harness.environments.ssh.packages import VERSION
 from harness.errors import HarnessError
 from harness.place import Place
 
-HOW = "`harness doctor --hosts …` looks at hosts"
+HOW = "run `harness doctor --hosts …` to check SSH hosts"
 _LOOK = (
     f"{scripts.PATHS}"
     "command -v nft >/dev/null && nft list tables >/dev/null 2>&1 && echo nft\n"
@@ -37,11 +37,20 @@ async def look_at(place: Place) -> list[tuple[str, bool, str]]:
             await host.close()
         lacks = []
         if "nft" not in has:
-            lacks.append("cuts no links: install nftables, and log in as root or allow sudo")
+            lacks.append(
+                "cannot inject network partitions (install nftables, and log in as root or allow "
+                "sudo)"
+            )
         if not {"redis-server", "valkey-server"} & set(has):
-            lacks.append("no redis-server or valkey-server: give --upload or --binary")
+            lacks.append(
+                "redis-server and valkey-server are not installed (pass --upload or --binary)"
+            )
         if "python" not in has:
-            lacks.append(f"no python{VERSION} for the reference")
-        lacks.append("netem works" if netem else "no netem: only links of clients can be slowed")
+            lacks.append(f"python{VERSION} is not installed (the memorydb target needs it)")
+        lacks.append(
+            "netem works"
+            if netem
+            else "netem is not available, so only client connections can be delayed"
+        )
         found.append((f"host {login.name}", "nft" in has, "; ".join(lacks)))
     return found

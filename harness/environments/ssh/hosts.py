@@ -41,7 +41,7 @@ class Hosts:
         """`tag`: tells the run from others on the hosts. `lost`: gets the watchdogs that have taken
         everything back during the run."""
         if options.place.hosts is None:
-            raise UsageError(f"--env {name}: give --hosts [user@]host[:port],…")
+            raise UsageError(f"--env {name} requires --hosts [user@]host[:port],…")
         logins = parse_hosts(options.place.hosts)
         self.folder = f"{scripts.FOLDERS}{tag}"
         self.table = table_name(tag)
@@ -63,7 +63,7 @@ class Hosts:
         hosts = list(self.by_node.values())
         await together(host.open for host in hosts)
         if len({host.address for host in hosts}) < len(hosts):
-            raise UsageError("--hosts: two of them are the same host")
+            raise UsageError("--hosts: two entries refer to the same host")
         await together(partial(self._find_addresses, node) for node in self.by_node)
         often = Counter(a for of_host in self.addresses.values() for a in of_host)
         self.addresses = {  # several have the address of a bridge for containers
@@ -72,8 +72,8 @@ class Hosts:
         }
         if {a for of_host in self.addresses.values() for a in of_host} & {h.here for h in hosts}:
             raise UsageError(
-                "--hosts: this machine is one of them: its own connections to the servers could "
-                "not be told from those between servers; run the harness on another machine"
+                "--hosts includes the machine that runs the harness, so client traffic cannot be "
+                "distinguished from traffic between servers; run the harness on another machine"
             )
         await together(partial(self._begin, node, undo_more) for node in self.by_node)
         self._beating = [asyncio.create_task(self._beat(host)) for host in hosts]
@@ -84,8 +84,8 @@ class Hosts:
         found = own_addresses(await host.user.run(scripts.addresses()))
         if host.address not in found:
             raise EnvironmentFailed(
-                f"host {host.login.name}: no device of it has the address {host.address} by which "
-                "it is reached: links between hosts behind address translation can't be cut"
+                f"host {host.login.name} is reached at {host.address}, but none of its network "
+                "interfaces has that address; hosts behind NAT cannot be partitioned"
             )
         self.addresses[node] = (host.address, *(a for a in found if a != host.address))
 
@@ -133,8 +133,8 @@ class Hosts:
             await host.root.run(self._undo or f"rm -rf {self.folder}\n")
         except EnvironmentFailed as e:
             echo(
-                f"{e}; the watchdog there takes back what the run did, {scripts.GONE_S} s after "
-                "the last sign of life",
+                f"{e}; the watchdog process on that host will clean up after the run "
+                f"{scripts.GONE_S} s after the harness's last heartbeat",
                 err=True,
             )
 
@@ -169,11 +169,13 @@ class _WithNft:
         except EnvironmentFailed as e:
             name = self._host.login.name
             if "not found" in str(e):
-                raise EnvironmentFailed(f"host {name} has no nft: install nftables there") from e
+                raise EnvironmentFailed(
+                    f"host {name} has no nft command; install nftables there"
+                ) from e
             if "not permitted" in str(e) or "must be root" in str(e):
                 raise EnvironmentFailed(
-                    f"host {name}: links are cut by root: log in as root, or allow sudo without a "
-                    "password"
+                    f"host {name}: network partitions require root privileges; log in as root, or "
+                    "allow sudo without a password"
                 ) from e
             raise
 

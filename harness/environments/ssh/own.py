@@ -1,4 +1,4 @@
-"""Nodes as processes that the run starts on hosts."""
+"""Starts the nodes as processes on remote hosts over SSH."""
 
 from __future__ import annotations
 
@@ -68,7 +68,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     def announce(self, *, bus: bool) -> None:
         if bus:
-            raise UsageError("--env ssh can't cut the cluster bus: give --env docker or netns")
+            raise UsageError(
+                "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
+            )
 
     def program(self, kind: str, given: str | None) -> str:
         folder = self._hosts.folder
@@ -137,7 +139,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
             if process == node and self._first_port is not None:
                 if not free:
                     name = self._hosts.by_node[node].login.name
-                    raise UsageError(f"--port {self._first_port}: it is taken on {name}")
+                    raise UsageError(
+                        f"--port {self._first_port}: the port is already in use on {name}"
+                    )
                 self._ports[process] = self._first_port
                 continue
             while taken & set(range(base, base + EACH)):
@@ -169,7 +173,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     async def start(self, spec: ProcessSpec) -> None:
         if not spec.argv:
-            raise EnvironmentFailed(f"{spec.name} can't run as a real process")
+            raise EnvironmentFailed(
+                f"{spec.name} has no command line, so it cannot run as a real process"
+            )
         if self._states.get(spec.name) == "dead" and spec.name not in self._ended:
             await self._run(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
             await self._look(self.processes[spec.name])  # the start would erase the exit code

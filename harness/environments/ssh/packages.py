@@ -54,8 +54,9 @@ async def install_package(host: HostConnection, archive: bytes, folder: str) -> 
     found = (await host.user.run(f"command -v python{VERSION} || true\n")).strip()
     if not found:
         raise EnvironmentFailed(
-            f"host {host.login.name} has no python{VERSION} on its PATH, the version that runs "
-            "here: install it there, or run the harness with the version that the host has"
+            f"host {host.login.name} has no python{VERSION} on its PATH, but needs the same Python "
+            "version as this machine; install it on the host, or run the harness with the host's "
+            "version"
         )
     await host.upload(archive, f"{folder}/package.tar.gz")
     await host.user.run(

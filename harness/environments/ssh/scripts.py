@@ -45,7 +45,7 @@ def beat(folder: str, number: int) -> str:
 def unless_undone(folder: str) -> str:
     """End the script where the watchdog has taken everything back: nobody would undo it again."""
     return (
-        f"[ -e {folder}/beat ] || {{ echo the watchdog has taken everything back >&2; exit 1; }}\n"
+        f"[ -e {folder}/beat ] || {{ echo the watchdog has already ended this run >&2; exit 1; }}\n"
     )
 
 
@@ -100,7 +100,7 @@ def install(folder: str, undo_text: str) -> str:
     text.append(f"{scope} true 2>/dev/null && scope='{scope}' || scope=")
     text.append(f"setsid $scope sh {folder}/watchdog.sh >/dev/null 2>&1 </dev/null &")
     # Last: a folder with this file and without a watchdog is taken back by whoever finds it.
-    text.append(_wait(f"-e {folder}/watched", "the watchdog does not start"))
+    text.append(_wait(f"-e {folder}/watched", "the cleanup watchdog did not start"))
     text.append(_write(f"{folder}/undo.sh", undo_text.encode()))
     return "\n".join(text) + "\n"
 
@@ -145,7 +145,7 @@ def start(
         _write(f"{base}.sh", command.encode()),
         _write(f"{base}.keep", _keep(base, number, marker).encode()),
         f"setsid sh {base}.keep >> {base}.log 2>&1 </dev/null &",
-        _wait(f"-s {base}.pid", "it does not start"),
+        _wait(f"-s {base}.pid", "the process did not start"),
     ]
     return "\n".join(lines) + "\n"
 
@@ -201,7 +201,7 @@ def kill(folder: str, process: str) -> str:
 
 def await_exit(folder: str, process: str) -> str:
     """Wait until the exit of a process is recorded."""
-    return _wait(f"-e {folder}/{process}.code", "it did not end") + "\n"
+    return _wait(f"-e {folder}/{process}.code", "the process did not exit") + "\n"
 
 
 def signal(folder: str, process: str, name: str) -> str:

@@ -1,4 +1,4 @@
-"""Nodes that a supervisor of their hosts runs: killed, paused and cut off, and given back."""
+"""Injects faults over SSH into servers that a service manager such as systemd already runs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ class SshServiceEnvironment(OnRealNetwork):
         options.refuse_addresses(self.name)
         options.refuse_place(self.name)
         if options.place.service is None:
-            raise UsageError("--env ssh-service: give --service, the name of the service")
+            raise UsageError(
+                "--env ssh-service requires --service, the name of the service that runs the server"
+            )
         self._hosts = Hosts(options, self.name, tag, self.network, self.helpers_lost)
         self._functions = supervisors.functions(options.place.service)
         self._port = options.first_port or PORT
@@ -56,7 +58,7 @@ class SshServiceEnvironment(OnRealNetwork):
         state, pid = await self._look(node)
         if state == "dead":
             name = self._hosts.by_node[node].login.name
-            raise UsageError(f"the service does not run on {name}: start it")
+            raise UsageError(f"the service is not running on {name}; start it before the test")
         self._pids[node] = pid
         await self._run(node, f"touch {mark}\n")
 
@@ -111,7 +113,7 @@ class SshServiceEnvironment(OnRealNetwork):
         return state
 
     async def log_tail(self, process: str, lines: int = 2) -> str:
-        return "its log is with its supervisor"
+        return "its log is not available here; see the service manager on its host"
 
     async def logs(self) -> dict[str, str | None]:
         for node in self.nodes:

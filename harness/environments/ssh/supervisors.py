@@ -35,7 +35,7 @@ elif command -v rc-service >/dev/null && rc-service --exists {name}; then
   service_start() {{ rc-service {name} start >/dev/null; }}
   service_stop() {{ rc-service {name} stop >/dev/null; }}
 else
-  echo no supervisor runs a service {name} >&2
+  echo systemd, runit, supervisord and OpenRC have no service named {name} >&2
   exit 1
 fi
 # The process id of a service that runs; after a kill a supervisor may still tell the last one.
@@ -64,7 +64,7 @@ RESUME = "service_alive && service_tree tree_signal CONT\n"
 START = """
 said=$(service_start 2>&1)
 for i in $(seq 50); do service_alive && exit 0; sleep 0.1; done
-echo "the service does not start: $said" >&2
+echo "the service did not start: $said" >&2
 exit 1
 """
 # What gives the service back as it was found, running. A supervisor may refuse to start a server
@@ -82,7 +82,7 @@ for i in 1 2 3 4 5 6 7 8; do
   said=$(service_start 2>&1)
   for j in $(seq 10); do service_alive && break; sleep 0.1; done
 done
-echo "the service does not stay up: $said" >&2
+echo "the service keeps exiting after it is started: $said" >&2
 exit 1
 """
 # The ports on which the server listens, in hexadecimal: also that of the bus of Redis Cluster.

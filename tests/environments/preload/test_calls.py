@@ -109,11 +109,11 @@ def test_a_temporary_file_loses_what_it_has_not_synced(bench: Bench, program: st
 
 
 BYPASSES = {
-    "listen open-append write raw-fsync": "synced by a direct system call",
-    "listen open-append write fsync write raw-fdatasync": "synced by a direct system call",
-    "listen open-append write raw-fsync-in-child": "synced by a direct system call",
-    "listen open-append raw-open-dsync write": "synced by a direct system call",
-    "listen open write raw-pwrite": "changed a data file by a direct system call",
+    "listen open-append write raw-fsync": "synced a file with a direct system call",
+    "listen open-append write fsync write raw-fdatasync": "synced a file with a direct system call",
+    "listen open-append write raw-fsync-in-child": "synced a file with a direct system call",
+    "listen open-append raw-open-dsync write": "synced a file with a direct system call",
+    "listen open write raw-pwrite": "changed a data file with a direct system call",
     "open write aio_fsync": "asynchronous I/O",
     "open mmap": "mapped a data file",
     "raw-open write": "'a' was changed",

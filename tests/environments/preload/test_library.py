@@ -188,7 +188,9 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
                   "appendfsync=always", "--time-limit", "3", "--interval", "0.5",
                   "--seed", "1")  # fmt: skip
     assert ran.code == code, ran.out + ran.err
-    assert ("n1: the server synced by a direct system call" in ran.results["why"]) == bool(code)
+    assert ("n1: the server synced a file with a direct system call" in ran.results["why"]) == bool(
+        code
+    )
 
 
 @pytest.mark.real
