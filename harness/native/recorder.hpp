@@ -190,7 +190,7 @@ class Conversation {
       size_t from = at;
       auto found = side.splitter.take(piece, at);
       std::string_view bytes = piece.substr(from, at - from);
-      if (found == Splitter::Found::BROKEN) return lose("what is said is no RESP, or is encrypted");
+      if (found == Splitter::Found::BROKEN) return lose("the traffic is not RESP, or is encrypted");
       if (found == Splitter::Found::PART) {
         side.part.append(bytes);
         return;
