@@ -8,7 +8,7 @@ from sphinx.application import Sphinx
 
 project = "harness"
 extensions = ["myst_parser"]
-exclude_patterns = ["conf.py", "generate.py", "anomalies.py"]
+exclude_patterns = ["conf.py", "generate.py", "anomalies.py", "demo_picture.py"]
 myst_heading_anchors = 4
 html_theme = "furo"
 html_title = "harness"

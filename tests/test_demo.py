@@ -1,40 +1,169 @@
-"""The lost-read example, its steps on simulated servers."""
+"""The demo, with its scripts on simulated servers."""
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+from xml.etree import ElementTree
+
+import msgspec
 import pytest
 
-from harness import campaign
-from harness.demo import SIDES
+from harness import campaign, demo
+from harness.demo import SIDES, Side, drawing, vanilla
+from harness.demo.outcome import Outcome, panels_of, play
+from harness.demo.page import write_page
+from harness.demo.story import Story
+from harness.demo.transcript import Command, Transcript
+from harness.errors import EnvironmentFailed, UsageError
 from harness.results import plan_run
 from harness.spec import Spec
 
-SIMULATED = {"redis": "redis-model", "memorydb": "memorydb"}
+PICTURE = Path(__file__).parents[1] / "docs" / "demo.svg"
 FAULTS = {
-    "redis": {"partition": 1, "kill": 1, "failover": 1},
-    "memorydb": {"partition-log": 1, "partition": 1},
+    "demo-redis": {"partition": 1, "kill": 1, "failover": 1},
+    "demo-memorydb": {"partition-log": 1},
+    "demo-replicas": {"partition-log": 1},
 }
-TOLD = {
-    "redis": "GET A at n2: 1  (B had read 2)",
-    "memorydb": "GET A at n2: no answer either, A's write may yet be lost",
-}
+SUMMARY = """\
+A failover during a write
+  Redis             not linearizable  B read 2, and then the failover lost it.
+  MemoryDB          linearizable      B's read blocked, so B never saw the 2.
+A replica falls behind
+  MemoryDB primary  linearizable      Reads saw every acknowledged write.
+  MemoryDB replica  converged         One read was stale, the next was current.
+page    results/demo.html
+"""
+ON_REAL_SERVERS = Side.spec
 
 
-@pytest.mark.parametrize("side", SIDES, ids=lambda side: side.target)
-def test_each_side_reads_what_is_told(tmp_path, capsys, side):
-    spec = Spec(
-        target=SIMULATED[side.target],
-        environment="simulated",
-        workload=f"{side.script.__module__}:{side.script.__name__}",
-        concurrency=2,
-        seed=1,
-    )
-    run = plan_run(tmp_path, "demo")
-    campaign.execute(spec, run)
-    judged = campaign.judge(run)
-    assert judged.results.valid is (side.expect == "valid"), judged.results.why
-    reads = [pair.value[1] for pair in judged.recorded.pairs if pair.invoke.f == "read"]
-    assert tuple(reads) == side.script.expected
-    faults = judged.results.claims["coverage"].evidence["faults"]
-    assert {name: fault["effective"] for name, fault in faults.items()} == FAULTS[side.target]
-    assert TOLD[side.target] in capsys.readouterr().out
+def simulated(side: Side, binary: str | None = None) -> Spec:
+    target = "redis-model" if side.target == "redis" else side.target
+    spec = ON_REAL_SERVERS(side)
+    return msgspec.structs.replace(spec, target=target, environment="simulated", seed=1)
+
+
+@pytest.fixture(scope="module")
+def outcomes(tmp_path_factory: pytest.TempPathFactory) -> list[Outcome]:
+    results = tmp_path_factory.mktemp("demo")
+    return [play(side, simulated(side), plan_run(results, side.name)) for side in SIDES]
+
+
+@pytest.fixture
+def results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A results directory for `demo.run`, which then simulates its servers."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Side, "spec", simulated)
+    monkeypatch.setattr(demo, "find_server", Path)
+    return Path("results")
+
+
+def text_of(page: Path) -> str:
+    return page.read_text().partition("<main>")[2].partition("</main>")[0].replace("&#39;", "'")
+
+
+def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome]) -> None:
+    assert [panel.conclusion for panel in panels_of(outcomes) if not panel.as_expected] == []
+    for outcome in outcomes:
+        assert outcome.results is not None
+        faults = outcome.results.claims["coverage"].evidence["faults"]
+        assert {name: its["effective"] for name, its in faults.items()} == FAULTS[outcome.side.name]
+        assert outcome.results.warnings == []
+        assert campaign.judge(outcome.run).results.valid is outcome.results.valid
+
+
+def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcome]) -> None:
+    redis, memorydb = panels_of(outcomes)[:2]
+    commands = redis.outcome.transcript.commands
+    wrong = [(each.text, each.reply) for each in commands if redis.contradicts(each)]
+    assert wrong == [("GET A", "2"), ("GET A", "1")]
+    assert [each.text for each in commands if each.blocked] == ["WAIT 1 500"]
+    commands = memorydb.outcome.transcript.commands
+    assert [each.text for each in commands if each.blocked] == ["SET A 2", "GET A"]
+
+
+def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcome]) -> None:
+    results, transcript = outcomes[2].results, outcomes[2].transcript
+    assert results is not None
+    replica = next(each.node for each in transcript.commands if each.client == "C")
+    places = {place["where"]: place for place in results.claims["sessions"].evidence["ladder"]}
+    assert "linearizable" in places["primary"]["held"]
+    assert "linearizable" in places[replica]["broke"]
+    assert results.claims["staleness"].evidence[replica]["versions"]["max"] == 1
+    assert results.claims["converged"].valid is True
+
+
+def test_the_picture_of_the_readme_is_current(outcomes: list[Outcome]) -> None:
+    """The picture is drawn from real servers, so this also compares those with the simulation."""
+    drawn = drawing.picture(panels_of(outcomes[:2]))
+    assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
+    assert ElementTree.fromstring(drawn).get("width") == "830"
+
+
+def test_the_demo_ends_with_a_summary_and_links_its_reports(
+    results: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert demo.run(results, None) == 0
+    out = capsys.readouterr().out
+    assert out.endswith(SUMMARY)
+    assert max(map(len, out.splitlines())) <= 80
+    reports = {Path(path) for path in re.findall(r"^report  (.*)", out, re.M)}
+    page = text_of(results / "demo.html")
+    assert {results / link for link in re.findall(r'href="(.*?)"', page)} == reports
+    assert [report.exists() for report in reports] == [True] * 3
+    assert "how MemoryDB prevents it" in page
+    assert page.count("<svg") == 4
+
+
+def test_an_unexpected_outcome_is_shown_as_it_happened(
+    results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(vanilla, "frozenset", lambda nodes: frozenset(), raising=False)
+    assert demo.run(results, None) == 1  # without the partition, the write is replicated
+    page = text_of(results / "demo.html")
+    assert "The demo had an unexpected outcome." in page
+    for shown in (page, capsys.readouterr().out):
+        assert "Unexpected outcome." in shown
+        assert "not linearizable" not in shown
+        assert "the failover lost it" not in shown
+        assert "the 2 is lost" not in shown
+
+
+def test_without_redis_the_other_runs_are_still_shown(
+    results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def find_server(kind: str) -> Path:
+        raise UsageError("no redis-server found")
+
+    monkeypatch.setattr(demo, "find_server", find_server)
+    with pytest.raises(UsageError, match="no redis-server found"):
+        demo.run(results, None)
+    page = text_of(results / "demo.html")
+    assert "The demo is incomplete" in page
+    assert "no redis-server found" in page
+    for shown in (page, capsys.readouterr().out):
+        assert "no verdict" in shown
+        assert "B never saw the 2" in shown
+        assert "the failover lost it" not in shown
+
+
+def test_a_script_that_fails_keeps_its_transcript(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def get(self: Story, client: object) -> None:
+        raise OSError("broken")
+
+    monkeypatch.setattr(Story, "get", get)
+    outcome = play(SIDES[0], simulated(SIDES[0]), plan_run(tmp_path, "demo"))
+    assert isinstance(outcome.error, EnvironmentFailed)
+    assert outcome.transcript.replies("A") == ["OK", "2", "OK", "no reply"]
+    assert "no reply" in drawing.picture(outcome.panels)
+
+
+def test_a_reply_is_text_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
+    command = Command(client="B", node="n1", text="GET A", operation=0, sent=0, sent_ns=0, ended=1,
+                      reply="<i>&</i>" * 20)  # fmt: skip
+    first = outcomes[0]
+    odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)
+    write_page(tmp_path / "demo.html", [odd, *outcomes[1:]])
+    assert "<i>" not in text_of(tmp_path / "demo.html")

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from harness.cli.parameters import Command
-from harness.cli.text import RESULTS
+from harness.cli.text import RESULTS, LiveLine
 from harness.demo import run
 
 
@@ -26,7 +26,11 @@ from harness.demo import run
 def command(binary: str | None, results_dir: Path) -> int:
     """Show a lost read on Redis, and how MemoryDB prevents it.
 
-    Runs the same scenario on a real redis-server and on the reference MemoryDB. On Redis, a client
-    reads a value that a failover then loses. On MemoryDB, reads return only durable values.
+    Runs the same failover on a real redis-server and on the reference MemoryDB. On Redis, a client
+    reads a value that the failover then loses. On MemoryDB, that read blocks. A third run shows
+    that reads at a MemoryDB primary are linearizable, while reads at a replica can be stale until
+    the replica catches up.
+
+    Draws the three runs on one page, demo.html in the results directory.
     """
-    return run(results_dir, binary)
+    return run(results_dir, binary, LiveLine)

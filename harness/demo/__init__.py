@@ -1,73 +1,63 @@
-"""The lost-read example as a script, run on vanilla Redis and on the reference MemoryDB.
+"""The demo: a lost read on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
 
-Every step is fixed, nothing is random. Each side is an ordinary run whose workload is a script,
-`vanilla` or `reference`; `script` is their base class, `story` prints and records their steps.
+Each is an ordinary run whose workload is a fixed script: `vanilla`, `reference` and `replicas`,
+listed in `sides`. A script acts through `story`, which records a history and a `transcript`.
+`outcome` joins the transcript with the checkers' verdicts, for `terminal`, `page` and `drawing`.
 """
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Callable
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Final
 
-from harness import campaign
-from harness.demo.reference import NoLostRead
-from harness.demo.script import Script
-from harness.demo.vanilla import LostRead
-from harness.printing import echo
+from harness.binaries import find_server
+from harness.demo.outcome import Outcome, panels_of, play
+from harness.demo.page import write_page
+from harness.demo.sides import SIDES, Side
+from harness.demo.terminal import print_run, print_summary
+from harness.demo.transcript import Transcript
+from harness.errors import UsageError
 from harness.results import plan_run
-from harness.spec import Spec
-from harness.verdicts import Valid
+from harness.running.progress import Notify
+from harness.verdicts import FAILED, PASSED
+
+__all__ = ["PAGE", "SIDES", "Side", "run"]
+
+PAGE: Final = "demo.html"
 
 
-class Side(NamedTuple):
-    """One of the two runs. `happened`: the text to print when all was as expected."""
-
-    target: str
-    script: type[Script]
-    expect: Literal["valid", "invalid"]
-    happened: str
-
-
-SIDES = (
-    Side(
-        "redis", LostRead, "invalid",
-        "B read a value that was then lost: no order of these operations explains both reads.",
+def run(
+    results_dir: Path,
+    binary: str | None,
+    progress: Callable[[], contextlib.AbstractContextManager[Notify]] = lambda: (
+        contextlib.nullcontext(lambda text: None)
     ),
-    Side(
-        "memorydb", NoLostRead, "valid",
-        "B read only values that the log had acknowledged.",
-    ),
-)  # fmt: skip
+) -> int:
+    """Run all sides and write the page; return 0 if each had its expected outcome, else 1.
+
+    If no Redis is installed, or a server fails, the other sides still run and the page shows the
+    gap; the error is raised after that. `progress`: opens the progress line of a run.
+    """
+    outcomes = []
+    for side in SIDES:
+        with progress() as say:
+            outcomes.append(_outcome(side, results_dir, binary, say))
+        print_run(outcomes[-1])
+    write_page(results_dir / PAGE, outcomes)
+    print_summary(outcomes, results_dir / PAGE)
+    for outcome in outcomes:
+        if outcome.error is not None:
+            raise outcome.error
+    return PASSED if all(panel.as_expected for panel in panels_of(outcomes)) else FAILED
 
 
-def run(results_dir: Path, binary: str | None) -> int:
-    """Run both sides; return 0 if each happened as expected, else 1."""
-    return max([_run_side(results_dir, binary if s.target == "redis" else None, s) for s in SIDES])
-
-
-def _run_side(results_dir: Path, binary: str | None, side: Side) -> int:
-    script = side.script
-    spec = Spec(
-        target=side.target,
-        workload=f"{script.__module__}:{script.__name__}",
-        concurrency=2,
-        binary=binary,
-        expect=side.expect,
-    )
-    run = plan_run(results_dir, f"demo-{side.target}")
-    results = campaign.run(spec, run)
-    reads = tuple(p.value[1] for p in campaign.judge(run).recorded.pairs if p.invoke.f == "read")
-    echo()
-    wanted: Valid = side.expect == "valid"
-    happened = reads == script.expected and results.valid is wanted
-    if happened:
-        echo(side.happened)
-        echo(f"Verdict: {results.why}.")
-    else:
-        echo(
-            f"Unexpected outcome: B read {reads} where {script.expected} was expected; "
-            f"verdict {results.valid}: {results.why}"
-        )
-    echo(f"report  {run.report}")
-    echo()
-    return 0 if happened else 1
+def _outcome(side: Side, results_dir: Path, binary: str | None, say: Notify) -> Outcome:
+    folder = plan_run(results_dir, side.name)
+    if side.target == "redis" and binary is None:  # a wrong --binary ends the demo at once
+        try:
+            find_server("redis")
+        except UsageError as e:
+            return Outcome(side, folder, Transcript(), error=e)
+    return play(side, side.spec(binary), folder, say)

@@ -92,7 +92,8 @@ def judge(
     hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     told = [*hardly_tested(found, record), *unaffected_clocks(recorded)]
     away = hardly_served(checked["availability"], faults=bool(record.faults))
-    told += [] if away is None else [away]
+    # A script blocks its few clients on purpose, so low availability does not weaken its result.
+    told += [] if away is None or isinstance(workload, Scripted) else [away]
     told += workload.notes() if isinstance(workload, Noting) else []
     told += _promised(under, valid)
     notes = [*warnings, *told, *_notes(recorded, record, hits)]

@@ -29,7 +29,8 @@ async def play(run: RunContext) -> None:
     assert isinstance(run.workload, Scripted)
     run.begin("play")
     _begin_time(run)
-    await run.workload.play(ScriptContext(run.env, run.target, run.recorder, run.now))
+    stage = ScriptContext(run.env, run.target, run.recorder, run.now, run.folder.path)
+    await run.workload.play(stage)
 
 
 async def drive(run: RunContext) -> None:

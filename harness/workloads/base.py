@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
@@ -174,12 +175,14 @@ class Noting(Protocol):
 
 @dataclass(frozen=True)
 class ScriptContext:
-    """The objects that a script acts on. `now`: returns nanoseconds since it began."""
+    """The objects that a script acts on. `now`: returns nanoseconds since it began. `folder`: the
+    run folder, for files of the script's own."""
 
     env: Environment
     target: Target
     recorder: Recorder
     now: Callable[[], int]
+    folder: Path | None = None
 
 
 @runtime_checkable

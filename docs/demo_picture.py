@@ -1,0 +1,31 @@
+"""Runs the first half of `harness demo` and draws it as the README's picture.
+
+    python docs/demo_picture.py
+
+It needs a redis-server. `tests/test_demo.py` fails if docs/demo.svg is out of date.
+"""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from pathlib import Path
+
+from harness.demo import SIDES
+from harness.demo.drawing import picture
+from harness.demo.outcome import panels_of, play
+from harness.results import plan_run
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as results:
+        outcomes = [play(s, s.spec(), plan_run(Path(results), s.name)) for s in SIDES[:2]]
+    panels = panels_of(outcomes)
+    for panel in panels:
+        if not panel.as_expected:
+            sys.exit(f"docs/demo.svg was not changed. {panel.title}: {panel.conclusion}")
+    Path(__file__).with_name("demo.svg").write_text(picture(panels), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()

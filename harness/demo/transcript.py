@@ -1,0 +1,97 @@
+"""The transcript of a script: the clients' commands and replies, in order, with the faults.
+
+A history has operations such as `write 2`, which is what checkers need. The transcript has the
+commands behind them (`SET A 2`, `WAIT 1 500`), which is what the demo shows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from harness.errors import HistoryError
+from harness.results.runs import write_json
+
+FILE: Final = "transcript.json"
+CLOSED: Final = "disconnected"  # in place of a reply
+STALE: Final = "stale"  # a remark that the drawing highlights
+
+
+class Command(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A command that a client sent.
+
+    Attributes:
+        operation: The index in the history of the invocation that the command belongs to.
+        sent: When it was sent, as a position among all sends, replies and notices. Times alone
+            cannot give that order, because a simulated clock stands still between events.
+        ended: The position of its reply; None if the script ended first.
+        reply: The reply as text, the text of an error reply, or `CLOSED`.
+        waiting: The script's explanation of why the command was blocked.
+        remark: A few words that the script adds after it has compared the reply with others.
+    """
+
+    client: str
+    node: str
+    text: str
+    operation: int
+    sent: int
+    sent_ns: int
+    ended: int | None = None
+    ended_ns: int | None = None
+    reply: str = "no reply"
+    waiting: str = ""
+    remark: str = ""
+
+    @property
+    def blocked(self) -> bool:
+        """Whether something else happened while the client waited for the reply."""
+        return self.ended != self.sent + 1
+
+
+class Notice(msgspec.Struct, kw_only=True):
+    """A fault or a recovery, as in `Partition: the primary cannot reach the log`."""
+
+    title: str
+    text: str
+    position: int
+    time_ns: int
+    is_fault: bool = True
+
+
+class Transcript(msgspec.Struct):
+    commands: list[Command] = []
+    notices: list[Notice] = []
+
+    def replies(self, clients: Sequence[str]) -> list[str]:
+        """Return the replies that these clients received, in the order of their commands."""
+        return [each.reply for each in self.commands if each.client in clients]
+
+    def steps(self, clients: Sequence[str]) -> Iterator[tuple[Command | Notice, bool]]:
+        """Yield the notices and the commands of these clients in order. A blocked command is
+        yielded a second time, with True, where it ends."""
+        at: dict[int, tuple[Command | Notice, bool]] = {
+            each.position: (each, False) for each in self.notices
+        }
+        for command in self.commands:
+            if command.client in clients:
+                at[command.sent] = command, False
+                if command.blocked and command.ended is not None:
+                    at[command.ended] = command, True
+        return (at[position] for position in sorted(at))
+
+    def write(self, folder: Path) -> None:
+        write_json(folder / FILE, self)
+
+    @staticmethod
+    def read(folder: Path) -> Transcript:
+        """Return the transcript of a run; it is empty if the run ended before its script began.
+        Raises `HistoryError`."""
+        try:
+            return msgspec.json.decode((folder / FILE).read_bytes(), type=Transcript)
+        except FileNotFoundError:
+            return Transcript()
+        except (OSError, msgspec.MsgspecError) as e:
+            raise HistoryError(f"cannot read {folder / FILE}: {e}") from e
