@@ -147,15 +147,20 @@ def test_the_worst_file_decides_the_exit_code(tmp_path: Path, harness: Harness) 
 def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harness) -> None:
     code, out, err = harness("demo")
     assert (code, err) == (0, "")
-    assert "GET A at n1: 2  (A is still waiting)" in out
-    assert "GET A at n2: 1  (B had read 2)" in out
-    assert "no answer either, A's write may yet be lost" in out
-    assert "disconnected without a reply" in out
-    vanilla, reference = [x.split()[1] for x in out.splitlines() if x.startswith("report ")]
+    assert "client B at n1  GET A          -> 2  (not replicated yet)" in out
+    assert "client B at n2  GET A          -> 1  (the 2 is lost)" in out
+    assert "GET A             blocked  (waits for A's write)" in out
+    assert "GET A          -> disconnected" in out
+    assert "LRANGE L 0 -1  -> [1]  (stale)" in out
+    assert "LRANGE L 0 -1  -> [1, 2]  (converged)" in out
+    assert out.endswith("page    results/demo.html\n")
+    assert "how MemoryDB prevents it" in (nothing_left / "results" / "demo.html").read_text()
+    vanilla, *others = [x.split()[1] for x in out.splitlines() if x.startswith("report ")]
+    assert len(others) == 2
     assert (
         "a client had read 2, but a read at n2 returned 1" in (nothing_left / vanilla).read_text()
     )
-    for report in (vanilla, reference):
+    for report in (vanilla, *others):
         folder = str((nothing_left / report).parent)
         assert harness("report", folder)[0] == 0
         assert harness("check", folder)[0] == 0
