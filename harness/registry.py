@@ -28,7 +28,7 @@ _REQUIRED = {
     "model": ("init", "step", "recurs"),
 }
 # What to write for those that are no methods.
-_ADVICE = {"recurs": "add `recurs = True` if a state may come back after it was left, else False"}
+_ADVICE = {"recurs": "add `recurs = True` if the model can return to an earlier state, else False"}
 
 
 def load(group: str, name: str, others: Iterable[str] = ()) -> Any:

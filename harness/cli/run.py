@@ -195,8 +195,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "--rate",
     type=Number(),
     default=500.0,
-    show_default=True,
-    help="Total operations per second, across all clients. 0 means unlimited.",
+    help="Total operations per second, across all clients. 0 means unlimited.  [default: 500]",
 )
 @click.option(
     "--time-limit",
@@ -219,7 +218,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "rest_s",
     type=Time(),
     default=None,
-    help="Mean fault-free time before each cycle. With 0, the next fault hits before the database "
+    help="Mean fault-free time before each cycle. With 0, the next fault can hit before the database "
     "has recovered, for example while a replica still lags.  [default: same as --interval]",
 )
 @click.option(

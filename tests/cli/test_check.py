@@ -166,7 +166,7 @@ def test_a_model_must_say_whether_states_come_back(
     assert checked(path, capsys, "--model", "tests.cli.test_check:Silent") == (
         254,
         "harness: 'tests.cli.test_check:Silent' is not a model: it has no recurs: add "
-        "`recurs = True` if a state may come back after it was left, else False\n",
+        "`recurs = True` if the model can return to an earlier state, else False\n",
     )
     history = History(Op(i, i, kind, 0, "write", 7) for i, kind in enumerate(("invoke", "ok")))
     assert check_linearizable(history, Silent()).valid is True, "Python programs may leave it out"

@@ -139,7 +139,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
         (["--target", "mars"], "unknown target 'mars'"),
         (["--target", "memorydb", "--bug", "no-such-bug", "--runs", "1"], "--bug no-such-bug"),
         (["--resume"], "no hunt found in results/hunt"),
-        (["--resume", "."], "can't read hunt.json"),
+        (["--resume", "."], "cannot read hunt.json"),
         (["--resume", "--workload", "set"], "remove --workload"),
         (["--runs", "0"], "--runs"),
     ],
