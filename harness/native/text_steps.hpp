@@ -12,7 +12,7 @@ class TextSteps {
   template <typename Passed>
   TextSteps(const std::vector<Operation>& all, bool grouped, const std::string& initial,
             const std::set<int32_t>& whole, Passed passed)
-      : found_(initial.empty() ? NIL : values_.token(initial), whole) {
+      : values_(), found_(initial.empty() ? NIL : values_.token(initial), whole) {
     for (const Operation& each : all) {
       found_.begin(each.process, each.call, each.ret,
                    each.ended == Ended::ok     ? Outcome::committed
@@ -75,7 +75,7 @@ class TextSteps {
   }
 
  private:
-  Values values_{};  // before `found_`, whose initializer uses it
+  Values values_;  // before `found_`, whose initializer uses it
   RecordedSteps found_;
   Json json_{""};
   std::vector<Token> list_;
