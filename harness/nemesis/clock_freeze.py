@@ -76,7 +76,7 @@ class ClockFreeze:
         clock = await monotonic_clock(system, node)
         there = system.on(system.env.processes[node])
         if not system.tolerated(there):
-            raise Skipped(f"the host of {node} may not be lost now")
+            raise Skipped(f"losing the host of {node} would exceed the target's fault tolerance")
         borrow_rate(system, node)
         running = [p for p in there if p not in system.down | system.paused]
         frozen = Frozen(system, node, running, clock)

@@ -101,7 +101,7 @@ class Damaged(Wiped):
         logs = await LaterLogs.of(env)
         file = await env.damage(self._process, place / PLACES - last)
         if file is None:
-            raise Skipped(f"{self._process} has stored nothing")
+            raise Skipped(f"{self._process} has no data file to damage")
         self.logs, self.did["file"] = logs, file
         self._may_be_unsynced = last and not env.simulated
 

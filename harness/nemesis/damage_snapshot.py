@@ -55,7 +55,7 @@ class DamageSnapshot:
         assert store is not None
         replicas = [n for s in topology.shards for n in s.replicas if n in system.up]
         if store in system.down or not replicas:
-            raise Skipped("no replica is up that would read a snapshot")
+            raise Skipped("no replica is running that could load a damaged snapshot")
         node = replicas[(arguments["number"] - 1) % len(replicas)]
         damaged = DamagedSnapshot(system, store, node)
         async with rolled_back_on_failure(damaged):
@@ -77,7 +77,7 @@ class DamagedSnapshot:
         await system.env.kill(self._store)
         file = await system.env.damage(self._store, part)
         if file is None:
-            raise Skipped("no snapshot is stored")
+            raise Skipped("there is no snapshot to damage")
         self.did["file"] = file
         self._logs = await LaterLogs.of(system.env)
         await system.target.restart(self._store)

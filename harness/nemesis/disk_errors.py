@@ -61,7 +61,7 @@ def writer(victim: str, system: System[Any, Any]) -> str:
         victim = spare(system, system.azs.index(victim) + 1)
     process = victims.resolve(victim, system)
     if process in system.failing:
-        raise Skipped(f"the disk of {process} fails already")
+        raise Skipped(f"the disk of {process} is already failing")
     return process
 
 

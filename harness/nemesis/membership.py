@@ -96,7 +96,7 @@ def _replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
         if shard.primary in system.up and node in system.up and node != shard.rival
     }
     if not able:
-        raise Skipped("no shard has a replica beside its primary now")
+        raise Skipped("no shard has a replica to remove")
     with contextlib.suppress(Skipped):
         node = victims.resolve(role, system)
         if node in able:

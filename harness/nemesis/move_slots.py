@@ -90,7 +90,7 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
         slot = nearest
     owner = next((shard for shard in shards if shard.serves(slot)), None)
     if owner is None:
-        raise Skipped(f"slot {slot} belongs to no shard that stays")
+        raise Skipped(f"slot {slot} has no owner, or its shard is being removed")
     first, last = next((a, b) for a, b in owner.slots if a <= slot <= b)
     first = max(first, slot - half)
     last = min(last, first + arguments["count"] - 1)
@@ -99,7 +99,7 @@ def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None
         first, last = inside[0], inside[-1]
     others = [shard.name for shard in shards if shard is not owner]
     if to is None and not others:
-        raise Skipped("there is no other shard that stays")
+        raise Skipped("there is no other shard to migrate the slots to")
     return Move(first, last, owner.name, to or others[arguments["to"] % len(others)])
 
 
@@ -116,7 +116,7 @@ class Move(NamedTuple):
         try:
             await system.target.move_slots(self.first, self.last, self.target)
         except EnvironmentFailed as e:
-            raise Skipped(f"{self.source} did not begin the move: {e}") from e
+            raise Skipped(f"{self.source} did not start the slot migration: {e}") from e
 
 
 class Moving:

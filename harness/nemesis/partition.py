@@ -183,7 +183,7 @@ class Partition:
         topology, kind = system.target.topology(), arguments["kind"]
         grudge = _resolved(system, kind, grudges.from_json(arguments["grudge"]), topology)
         if not grudges.flows(grudge) & _used(system, topology):
-            raise Skipped("it would not cut a link that is in use")
+            raise Skipped("the partition would not block any link that is in use")
         cut = await prepared(system, grudge, {"kind": kind, "primaries": topology.primaries})
         async with rolled_back_on_failure(cut):
             await system.network.apply(system.grudge())
@@ -196,7 +196,9 @@ async def prepared(
     """Return a cut that is active from the next time on that the system's grudge is applied. `did`:
     what else to tell of it; `lost`: processes that are to be lost with it. Raises `Skipped`."""
     if not system.tolerated(lost, grudges.join([*system.grudges.values(), grudge])):
-        raise Skipped("together with the active faults it is more than the target tolerates")
+        raise Skipped(
+            "together with the active faults, it would exceed the target's fault tolerance"
+        )
     before = await system.network.stats()
     did = {**did, "grudge": grudges.as_json(grudge)}
     return Cut(system, system.hold(grudge), grudge, before, did)

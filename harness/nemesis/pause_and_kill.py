@@ -65,7 +65,7 @@ class PauseAndKill:
         shard = victims.shard_of(arguments["victim"], system)
         replicas = [n for n in shard.nodes if n != primary and n in system.up]
         if not replicas:
-            raise Skipped("no replica runs")
+            raise Skipped("no replica is running")
         silenced = Silenced(system, primary, replicas)
         async with rolled_back_on_failure(silenced):
             for node in replicas:

@@ -45,7 +45,7 @@ class PowerLoss:
         host = system.env.processes[node]
         able = [h for h in system.hosts if system.tolerated(system.on(h))]
         if not able:
-            raise Skipped("no host may be lost now")
+            raise Skipped("losing another host would exceed the target's fault tolerance")
         return await switch_off(system, [host if host in able else able[0]])
 
 

@@ -55,9 +55,9 @@ class Upgrade:
         """Upgrade what runs; what another fault has killed is started with the new version then."""
         env, target = system.env, system.target
         if system.paused:
-            raise Skipped("a process is paused, and could not be ended")
+            raise Skipped("a paused process cannot be stopped for the upgrade")
         if not target.upgradable:
-            raise Skipped("there is no later version")
+            raise Skipped("there is no later version to upgrade to")
         primaries = target.topology().primaries
         nodes = sorted(env.nodes, key=primaries.__contains__)
         others = [p for p in target.upgradable if p not in nodes]

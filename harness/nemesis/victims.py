@@ -68,17 +68,17 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
     """Return the process that a victim denotes now. Raises `Skipped` if there is none."""
     if victim in system.env.processes:
         if victim in system.down | system.paused:
-            raise Skipped(f"{victim} is stopped already")
+            raise Skipped(f"{victim} is already stopped")
         return victim
     if victim.startswith("helper "):
         spare = [p for p in system.helpers if p not in system.down and system.tolerated([p])]
         if not spare:
-            raise Skipped("no process other than a node may be lost now")
+            raise Skipped("losing an auxiliary process would exceed the target's fault tolerance")
         return _nth([p for p in spare if _can_elect_without(p, system)] or spare, victim)
     shard = shard_of(victim, system)
     up = [n for n in shard.nodes if n in system.up]
     if not up:
-        raise Skipped("no node is up")
+        raise Skipped("no node is running")
     if not victim.startswith("primary"):
         return _nth([n for n in up if n != shard.primary] or up, victim)
     if shard.primary is None:
@@ -114,7 +114,7 @@ def choose(victim: str, candidates: list[str]) -> str:
     if victim in candidates:
         return victim
     if victim.startswith("primary") or not _ROLE.fullmatch(victim):
-        raise Skipped(f"{victim} can't be chosen now, only {', '.join(candidates)}")
+        raise Skipped(f"{victim} cannot be faulted now; choose from {', '.join(candidates)}")
     return _nth(candidates, victim)
 
 

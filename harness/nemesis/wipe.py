@@ -63,7 +63,7 @@ def spare(system: System[CanKill, HasLog], number: int) -> str:
     now. Raises `Skipped` if there is none."""
     able = [p for p in system.azs if p not in system.down and system.tolerated([p])]
     if not able:
-        raise Skipped("no process of the log may be lost now")
+        raise Skipped("losing a log replica would exceed the target's fault tolerance")
     return able[(number - 1) % len(able)]
 
 

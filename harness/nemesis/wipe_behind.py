@@ -70,7 +70,7 @@ class WipeBehind:
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Outvoted:
         azs, number = system.azs, arguments["number"] - 1
         if system.grudges or not {*azs}.isdisjoint(system.down | system.paused | system.wiped):
-            raise Skipped("another fault cuts links, or has stopped a process of the log")
+            raise Skipped("another fault has partitioned the network or stopped a log replica")
         behind, wiped, last = (azs[(number + n) % len(azs)] for n in range(3))
         first = await prepared(system, _apart(behind, system), {})
         async with rolled_back_on_failure(first):

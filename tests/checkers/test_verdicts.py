@@ -86,14 +86,14 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
         (fault("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)"),
         ([], {"faults": ["pause"]}, "pause had no effect (0 injected)"),
         (  # why healing failed, not why another one was skipped
-            [*fault("kill", False, 1, skipped="no node is up"), *fault("kill", False, 2)[:2],
+            [*fault("kill", False, 1, skipped="no node is running"), *fault("kill", False, 2)[:2],
              ("invoke", NEMESIS, "stop-kill", {"number": 2}),
              ("info", NEMESIS, "stop-kill", {"number": 2}, "n1 does not start")],
             {"faults": ["kill"]}, "(1 injected, 1 skipped): n1 does not start",
         ),
         (
-            fault("kill", False, skipped="no node is up"),
-            {"faults": ["kill"]}, "kill had no effect (0 injected, 1 skipped): no node is up",
+            fault("kill", False, skipped="no node is running"),
+            {"faults": ["kill"]}, "kill had no effect (0 injected, 1 skipped): no node is running",
         ),
         (reads(1), {"final": True}, "ended before the final reads"),
         (reads(1), {"end": False}, "the run did not complete"),
@@ -174,7 +174,7 @@ def test_one_effective_fault_of_a_kind_is_enough() -> None:
 
 
 def test_a_kind_that_was_drawn_and_always_skipped_does_not_matter() -> None:
-    skipped = fault("kill", False, 1, skipped="no node is up")
+    skipped = fault("kill", False, 1, skipped="no node is running")
     pause, kinds = fault("pause", True, 2), ["kill", "pause"]
     assert coverage(*skipped, *pause, faults=kinds, drawn=True).valid is True
     assert coverage(*skipped, *pause, faults=kinds).valid == UNKNOWN
@@ -191,7 +191,7 @@ def test_a_fault_that_could_not_be_injected_is_counted_as_failed() -> None:
 
 
 def test_the_end_of_a_fault_is_not_matched_to_a_skipped_one() -> None:
-    ops = [*fault("kill", False, 1, skipped="no node is up"), *fault("kill", True, 2),
+    ops = [*fault("kill", False, 1, skipped="no node is running"), *fault("kill", True, 2),
            *fault("kill", False, 3)]  # fmt: skip
     verdict = coverage(*ops, faults=["kill"])
     assert verdict.valid is True

@@ -366,10 +366,10 @@ def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
     s = system()
     s.down.add("n1")
     assert victims.resolve("primary", s) == "n2"
-    with pytest.raises(Skipped, match="n1 is stopped already"):
+    with pytest.raises(Skipped, match="n1 is already stopped"):
         victims.resolve("n1", s)
     s.paused.update({"n2", "n3"})
-    with pytest.raises(Skipped, match="no node is up"):
+    with pytest.raises(Skipped, match="no node is running"):
         victims.resolve("primary", s)
     s = system()
     s.target.leads = None
@@ -428,10 +428,10 @@ def test_a_fault_that_is_not_possible_now_is_skipped_with_the_reason() -> None:
         nemesis = Nemesis(faults("kill"), s)
         invoke = start("kill", victim="primary")
         done = await nemesis.invoke(invoke)
-        assert done.value == {"skipped": "no node is up"}
+        assert done.value == {"skipped": "no node is running"}
         assert nemesis.healing() == []
         (event,) = read(History([invoke, done]).nemesis_pairs())
-        assert event.what.skipped == "no node is up"
+        assert event.what.skipped == "no node is running"
 
     asyncio.run(main())
 
