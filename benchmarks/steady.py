@@ -23,7 +23,7 @@ from recording import memory_mb
 from harness import Spec, plan_run, run
 
 KEPT = 1000  # orders
-PARTS = {"apply": "recorded", "reading": "read", "judging": "judged", "writing": "reported"}
+PARTS = {"apply": "recorded", "reading": "read", "checking": "judged", "writing": "reported"}
 
 
 def write(rate: int) -> None:

@@ -134,7 +134,7 @@ def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
 
 
 def _judged(folder: Run, say: Notify) -> Judged:
-    say("reading the history")
+    say("checking the history")
     record = whole(folder.read_record())
     recorded, warnings = _recorded(folder, record)
     workload = workload_of(record)

@@ -140,7 +140,7 @@ def _totals(rows: Sequence[Row]) -> str:
 
 def print_table(rows: Sequence[Row]) -> None:
     """Print a table of all files, then the reason for each verdict other than valid."""
-    cells = [("verdict", "file", "operations", "holds", "witness")]
+    cells = [("verdict", "file", "operations", "holds", "counterexample")]
     cells += [
         (r.verdict, as_shown(r.file), _number(r.operations), ", ".join(r.holds), _number(r.witness))
         for r in rows

@@ -44,7 +44,7 @@ def test_many_files_are_a_table_with_the_reasons_below(
     assert code == 254
     table, *reasons, count = text.strip().split("\n\n")
     assert [line.split() for line in table.splitlines()] == [
-        ["verdict", "file", "operations", "witness"], ["valid", "good.jsonl", "2"],
+        ["verdict", "file", "operations", "counterexample"], ["valid", "good.jsonl", "2"],
         ["invalid", "stale.jsonl", "3", "3"], ["error", "deep.jsonl"], ["error", "bad.jsonl"],
     ]  # fmt: skip
     assert [reason.partition(":")[0] for reason in reasons] == [*files[1:]]
