@@ -71,11 +71,11 @@ DEEDS = {
         for (let i = 0; i < 100; i++) {
           grid.scrollTop += i % 2 ? 100 : grid.scrollHeight / 60; await frame();
         }""",
-    "filter": "ask('kind', 'read'); await idle(); ask('key', 'r7'); await idle();",
+    "filter": "ask('type', 'read'); await idle(); ask('key', '7'); await idle();",
     "search": """
         for (const text of ["1", "12", "123"]) { ask("value or error", text); await frame(); }
         await idle(); ask("value or error", "read 12"); await idle();""",
-    "sort": "ask('kind', ''); ask('key', ''); ask('value or error', ''); ask('slowest', true);",
+    "sort": "ask('type', ''); ask('key', ''); ask('value or error', ''); ask('slowest', true);",
     "zoom": """
         const plot = document.querySelector("[data-view=axis] [tabindex='0']");
         for (const key of "++++++----++++") {

@@ -328,7 +328,7 @@ def test_the_report_says_that_it_was_simulated_and_what_was_drawn(tmp_path: Path
     assert code in (0, 1, 2)
     page = (tmp_path / "latest" / "report.html").read_text()
     assert "harness replay" in page
-    assert "what was drawn from the seed" in page
+    assert "parameters chosen by the seed" in page
     assert "client hosts" in page
     assert "Real servers are not deterministic" not in page
 

@@ -108,7 +108,7 @@ def _losses(recorded: Recorded, lost: Iterable[int]) -> Lane:
     lane = Lane(name="lost writes", periods=[])
     for times in periods:
         count = sentences.counted(len(times), "acknowledged write")
-        told = f"{count} {'are' if times[1:] else 'is'} lost"
+        told = f"{count} {'were' if times[1:] else 'was'} lost"
         labels = [sentences.counted(len(times), "write"), str(len(times))]
         lane.periods.append(_period(times[0], times[-1], "lost", told, *labels))
     return lane
@@ -120,7 +120,7 @@ def _outages(results: Results) -> Iterator[Lane]:
         if "windows" in claim.evidence:
             told = "no operation on the primary succeeded"
             periods = [
-                _period(each["from"], each["to"], "outage", told, "nothing succeeded")
+                _period(each["from"], each["to"], "outage", told, "unavailable")
                 for each in claim.evidence["windows"]
             ]
             nothing = f"none of {GAP_NS / 1e9:g} s or longer"
@@ -181,12 +181,12 @@ def _claims(recorded: Recorded, roles: Mapping[str, Lane]) -> Iterator[tuple[str
             (first, until), *later = term
             for begin, end in without(known, first.since, later[-1][1] if later else until):
                 if end - begin > SEEN_LATE_NS:
-                    told = f"{node} says that it is the primary, which clients were not told"
-                    yield node, _period(begin, end, "claims", told, "says primary")
+                    told = f"{node} reports the primary role, but clients are not routed to it"
+                    yield node, _period(begin, end, "claims", told, "reports primary")
         for last, change in pairwise(change for change in its if change.role is not None):
             if last.role == change.role == "primary" and last.history != change.history:
                 # After a restart, and once more when the first replica is back.
-                told = f"{node} begins another replication history"
+                told = f"{node} starts a new replication history"
                 yield node, _period(change.since, change.since, "restart", told)
 
 
@@ -221,7 +221,7 @@ def _answering(recorded: Recorded) -> Iterator[tuple[str, Period]]:
         breaks = [(last, time) for last, time in pairwise(times) if time - last > ANSWERS_NS]
         edges = [times[0], *chain.from_iterable(breaks), times[-1]]
         for begin, end in zip(edges[::2], edges[1::2], strict=True):
-            yield node, _period(begin, end, "primary", f"{node} answers as the primary", "primary")
+            yield node, _period(begin, end, "primary", f"{node} replies as the primary", "primary")
 
 
 def _period(begin: int, end: int, kind: str, sentence: str, *labels: str) -> Period:

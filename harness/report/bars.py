@@ -25,7 +25,7 @@ WHOLE_MAX: Final = 200  # characters of a value in the details; the table of ope
 VALUES_MAX: Final = 4  # of a list that are told
 DID: Final = {"r": "read", "w": "write"}
 PLAIN: Final = frozenset({"write", "put", "get", "append", "add", "set"})
-NOTES: Final = {"fail": "failed", "info": "no answer"}
+NOTES: Final = {"fail": "failed", "info": "outcome unknown"}
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
@@ -145,7 +145,9 @@ def lines_of(its: Mapping[str, Any], keys: Collection[str] = ()) -> list[str]:
     if isinstance(value, list) and is_command(freeze(value)):
         return [words_text(value[0]) + (f": {_brief(value[1])}" if known else "")]
     if f == "listen" and known and _are_subscriptions(value):
-        return [f"{name} heard {_brief(each.get('heard'))}" for name, each in value.items()] or [f]
+        return [f"{name} received {_brief(each.get('heard'))}" for name, each in value.items()] or [
+            f
+        ]
     if is_transaction(value):
         return _steps(value, keys, known=known)
     if isinstance(value, dict) and "amount" in value:
@@ -192,7 +194,7 @@ def _steps(steps: Sequence[Any], keys: Collection[str], *, known: bool) -> list[
         f"{DID.get(what, what)} {key}: {_brief(each)}"
         for what, key, each in matter
         if known or what not in ("r", "read")
-    ] or ["only reads"]
+    ] or ["read-only"]
     more = len(told) - STEPS_MAX
     return told if more <= 1 else [*told[:STEPS_MAX], f"and {more} more steps"]
 

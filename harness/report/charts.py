@@ -22,7 +22,7 @@ COLOURS: Final = tuple(
         ("#a032b4", "#e08af0"), ("#7a5c10", "#d8b45a"), ("#5a6b7b", "#a9b8c6"),
     )
 )  # fmt: skip
-RATES: Final = {"ok": ("answered", COLOURS[0]), "fail": ("failed", COLOURS[1]),
+RATES: Final = {"ok": ("succeeded", COLOURS[0]), "fail": ("failed", COLOURS[1]),
                 "info": ("unknown", COLOURS[3])}  # fmt: skip
 
 
@@ -40,7 +40,7 @@ def still(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Markup:
     height = top + LANE * len(lanes) + 20
     step = nice_step(end_s, 10)
     parts = [f'<svg class="still" viewBox="0 0 {WIDTH} {height}" role="img" '
-             'aria-label="latencies, rates and faults over time">']  # fmt: skip
+             'aria-label="latency, throughput and faults over time">']  # fmt: skip
     for k in range(int(end_s / step) + 1):
         x = _x(k * step, end_s)
         parts.append(f'<path class="grid" d="M{x:.1f} 0V{height - 18}"/>')

@@ -123,7 +123,7 @@ def _column(nodes: Sequence[Operation], names: Sequence[str], look: Look) -> Mar
 def _svg(name: str, parts: Sequence[str], wide: float, high: float) -> Markup:
     return Markup(
         f'<svg class="{name} cycle" width="{wide:.0f}" height="{high:.0f}" role="group" '
-        f'aria-label="The cycle: each precedes the next">{"".join(parts)}</svg>'
+        f'aria-label="A cycle of transactions">{"".join(parts)}</svg>'
     )
 
 

@@ -18,8 +18,9 @@ import msgspec
 from harness.checkers.claims.lost_writes import Term
 from harness.checkers.claims.performance import series
 from harness.checkers.claims.sessions import Place
+from harness.history.names import key_names
 from harness.history.operations import Op
-from harness.history.record import Results, RunRecord, Scope
+from harness.history.record import Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
 from harness.judging.extent import extent
 from harness.judging.headline import with_headlines
@@ -28,6 +29,7 @@ from harness.report import earlier, happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis
 from harness.report.earlier import Mark, Span, ViolationRow
+from harness.report.evidence import Table, evidence_rows, evidence_tables
 from harness.report.explained import Alike, explained
 from harness.report.happened import EventRow, FaultRow
 from harness.report.logs import Logs, logs
@@ -36,19 +38,17 @@ from harness.report.scope import lines
 from harness.report.timeline import Timeline, timeline
 from harness.verdicts import WORDS
 
-SHOWN_ELSEWHERE = ("witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
-                   "lost_writes", "others", "windows", "others_by_id", "violations_by_id",
-                   "violation")  # fmt: skip
-
 
 class ClaimRow(msgspec.Struct, kw_only=True):
-    """A claim: its verdict as a word, the reason, and its evidence as (name, text)."""
+    """A claim: its verdict as a word, the reason, and its evidence as (name, text). `tables`: the
+    parts of the evidence that the page shows as tables, by name."""
 
     name: str
     verdict: str
     judged: bool
     why: str
     evidence: list[tuple[str, str]]
+    tables: dict[str, Table] = {}
 
 
 class Document(msgspec.Struct, kw_only=True):
@@ -121,20 +121,18 @@ def document(
         why=results.why,
         expect=results.expect,
         warnings=_warnings(record, results),
-        claims=[
-            ClaimRow(
-                name=name,
-                verdict=WORDS[claim.valid],
-                judged=claim.judged,
-                why=claim.why,
-                evidence=evidence_rows(claim.evidence),
-            )
-            for name, claim in results.claims.items()
-        ],
+        claims=[_claim_row(name, claim) for name, claim in results.claims.items()],
         explained=told,
         tested=results.tested,
         tested_lines=lines(results.tested) if results.tested else [],
-        table=operations(recorded.pairs, timed=True, keys_of=keys_of, prefix=record.prefix),
+        table=operations(
+            recorded.pairs,
+            timed=True,
+            keys_of=keys_of,
+            prefix=record.prefix,
+            # Sentences about an application's commands name keys as the server does.
+            names_of=None if record.spec.is_recorded else key_names,
+        ),
         logs=logs(folder, record, recorded, told),
         operations=len(recorded.pairs),
         counts=results.claims["coverage"].evidence.get("operations", {}),
@@ -163,6 +161,17 @@ def document(
     )
 
 
+def _claim_row(name: str, claim: Verdict) -> ClaimRow:
+    return ClaimRow(
+        name=name,
+        verdict=WORDS[claim.valid],
+        judged=claim.judged,
+        why=claim.why,
+        evidence=evidence_rows(claim.evidence),
+        tables=evidence_tables(claim.evidence),
+    )
+
+
 def _warnings(record: RunRecord, results: Results) -> list[str]:
     """Return warnings without the one with which the advice begins."""
     told = record.volatile if results.by_settings else None
@@ -182,14 +191,3 @@ def _nodes(record: RunRecord, recorded: Recorded) -> list[str]:
     if record.nodes:
         return record.nodes
     return sorted({p.done.node for p in recorded.pairs if p.done is not None and p.done.node})
-
-
-def evidence_rows(evidence: dict[str, Any]) -> list[tuple[str, str]]:
-    """Return evidence as (name, text), without the parts that the report shows elsewhere."""
-    rows = []
-    for name, value in evidence.items():
-        if name in SHOWN_ELSEWHERE and not isinstance(value, int):
-            continue
-        text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-        rows.append((name.replace("_", " "), text))
-    return rows

@@ -4,6 +4,7 @@ them, and why no other one can come next; or why each transaction of a cycle pre
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final
@@ -27,7 +28,8 @@ from harness.report.bars import Operation, operation
 from harness.report.marks import Happened, Mark
 from harness.report.values import Values
 
-ANSWERED: Final = OUTCOMES["ok"]
+# A step does not mention success. Earlier releases stored it as "answered".
+SUCCESS: Final = re.compile(rf"^(?:{OUTCOMES['ok']}|answered)(?:; )?")
 NO_WORDS: Final = " object at 0x"  # in a state that its model does not tell
 SHOWN_MAX: Final = 8  # operations that are drawn; the others are folded
 
@@ -219,17 +221,18 @@ def _keys(edges: Sequence[Edge]) -> frozenset[str]:
 def _notes(witness: Witness) -> list[str]:
     notes = []
     if witness.later:
-        notes.append("This is so whatever the state was before.")
+        notes.append("The violation does not depend on the state before these operations.")
     if not witness.minimal and not witness.edges:
-        notes.append("Fewer operations may suffice.")
+        notes.append("This counterexample may not be minimal.")
     return notes
 
 
 def _did(o: Operation, look: picture.Look, *, kind: str = "did", then: str = "") -> Step:
+    ending = "" if then.startswith(o.ending) else o.ending  # `then` may be the outcome in full
     return Step(
         kind=kind,
         who=o.who,
-        what=", ".join(filter(None, [*o.lines, o.ending])),
+        what=", ".join(filter(None, [*o.lines, ending])),
         when=look.moment(o.call, o.index),
         time=o.ret if kind == "stuck" and o.ret is not None else o.call,
         then=then,
@@ -251,7 +254,7 @@ def _of_order(
         told = state and NO_WORDS not in state
         yield _did(o, look, then=f"the state is {state}" if told else "")
     for each in order.next:
-        why = f"it can't come next: {each['why']}"
+        why = f"this operation cannot come next: {each['why']}"
         yield _did(by_index[each["index"]], look, kind="stuck", then=why)
 
 
@@ -281,8 +284,7 @@ def _of_rows(
 ) -> Iterator[Step]:
     """Yield what belongs to a finding, without the faults: `marks` has those that matter."""
     for row in rows:
-        time, outcome = round(row.begin_s * 1e9), row.outcome.removeprefix(ANSWERED)
-        outcome = outcome.removeprefix("; ")
+        time, outcome = round(row.begin_s * 1e9), SUCCESS.sub("", row.outcome)
         if row.index is not None:
             yield _did(by_index[row.index], look, then=outcome)
         elif row.fault is None:

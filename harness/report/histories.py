@@ -15,7 +15,7 @@ from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real
 from harness.history.recorded import Recorded
 from harness.report import charts
-from harness.report.data import evidence_rows
+from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explained import explanations
 from harness.report.template import rendered
 from harness.results import write_whole
@@ -67,6 +67,7 @@ def shortened(text: str, most: int = 64) -> str:
 def _part(shown: Shown, folder: str) -> Mapping[str, Any]:
     verdict, recorded = shown.verdict, shown.recorded
     evidence = verdict.evidence
+    details = {name: value for name, value in evidence.items() if name != "models"}
     pairs = recorded.pairs
     timed = are_real(recorded.history)
     word = "error" if shown.failed else WORDS[verdict.valid]
@@ -88,7 +89,8 @@ def _part(shown: Shown, folder: str) -> Mapping[str, Any]:
         ],
         "explained": explanations(verdict, recorded, shown.orders),
         "anomalies": [a for a in evidence.get("anomalies", ()) if a["why"] not in verdict.why],
-        "evidence": evidence_rows(evidence),
+        "evidence": evidence_rows(details),
+        "tables": evidence_tables(details),
         "counts": counts,
         "still": charts.still(series(pairs)) if timed and len(pairs) >= ENOUGH else None,
     }

@@ -10,16 +10,16 @@ from harness.checkers.consistency.checker import implied
 
 def ladder(places: Sequence[Place]) -> list[tuple[str, list[str]]]:
     """Return a row for each model that was judged somewhere, the strongest first: its name, and
-    `held`, `broken`, `open` or nothing for each place."""
+    `holds`, `violated`, `unknown` or nothing for each place."""
     rows = [(model, [_word(model, place) for place in places]) for model in RUNGS]
     return [(model, words) for model, words in rows if any(words)]
 
 
 def _word(model: str, place: Place) -> str:
     if model in place.broke:
-        return "broken"
+        return "violated"
     if model in place.unknown:
-        return "open"
+        return "unknown"
     # The strongest one implies all others.
     held = model in place.held or RUNGS[0] in place.held
-    return "held" if held or any(model in implied(each) for each in place.held) else ""
+    return "holds" if held or any(model in implied(each) for each in place.held) else ""

@@ -43,9 +43,10 @@ class Operations(msgspec.Struct, kw_only=True):
     line breaks. `columns`: `call`, when an operation began, as the difference to the one before;
     `took`, one more than the time until its completion, or 0 without one; `index`, the position of
     its invocation in the history, as a difference; `outcome`: 0 ok, 1 fail, 2 unknown; `process`,
-    `f`, `key`, `node`, which answered, and `error`, by number; `value`, a line of JSON each, or of
-    a long one `…` and a JSON object: `words`, what was done, `begins`, its first characters, and
-    the number of its `bytes`."""
+    `f`, `key`, `stored` (the name of the key on the server, if `key` is another), `node`, which
+    answered, and `error`, by number; `value`, a line of JSON each, or of a long one `…` and a JSON
+    object: `words`, what was done, `begins`, its first characters, and the number of its
+    `bytes`."""
 
     count: int
     timed: bool
@@ -99,10 +100,12 @@ def operations(
     timed: bool,
     keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
     prefix: str = "",
+    names_of: Callable[[Op], Sequence[str]] | None = None,
 ) -> Operations:
-    """Return the operations as columns. `keys_of`: returns the keys that an operation uses.
-    `prefix`: of every key; it is left out."""
-    names = {name: _Names() for name in ("process", "f", "key", "node", "error")}
+    """Return the operations as columns. `keys_of`: returns the keys that an operation uses on the
+    server. `names_of`: returns the names that the rest of the page uses for these keys. Without it,
+    the names are those on the server without their `prefix`."""
+    names = {name: _Names() for name in ("process", "f", "key", "stored", "node", "error")}
     numbers = {name: array("q") for name in ("call", "took", "index", "outcome")}
     values = _Values(pairs)
     last = 0
@@ -123,7 +126,9 @@ def operations(
         numbers["outcome"].fromlist([OUTCOMES[done.type] for done in dones])
         names["process"].add([invoke.process for invoke in invokes])
         names["f"].add([invoke.f for invoke in invokes])
-        names["key"].add(_keys_of_all(invokes, keys_of))
+        stored = _keys_of_all(invokes, keys_of)
+        names["key"].add(stored if names_of is None else _keys_of_all(invokes, names_of))
+        names["stored"].add([""] * len(invokes) if names_of is None else stored)
         names["node"].add([done.node or "" for done in dones])
         names["error"].add([done.error or "" for done in dones])
         values.add(invokes, dones)
@@ -135,9 +140,10 @@ def operations(
         **{name: each.column for name, each in names.items()},
     }
     texts = {name: each.names for name, each in names.items()}
-    texts["key"] = [
-        "\n".join(key.removeprefix(prefix) for key in keys.split("\n")) for keys in texts["key"]
-    ]
+    if names_of is None:
+        texts["key"] = [
+            "\n".join(key.removeprefix(prefix) for key in keys.split("\n")) for keys in texts["key"]
+        ]
     return Operations(
         count=len(pairs),
         timed=timed,

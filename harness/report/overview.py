@@ -148,9 +148,9 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     # Of a claim that no run decides, nothing is known.
     open_now = {claim for run in new.runs for claim in run.undecided}
     decided = any(run.verdict in ("valid", "invalid") for run in new.runs)
-    changed += [f"{claim} fails now" for claim in sorted(failed[1] - failed[0])]
+    changed += [f"{claim} now fails" for claim in sorted(failed[1] - failed[0])]
     held = failed[0] - failed[1] - open_now if decided else set()
-    changed += [f"{claim} held now" for claim in sorted(held)]
+    changed += [f"{claim} now passes" for claim in sorted(held)]
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
         if one is not None and other is not None and form.format(one) != form.format(other):

@@ -206,7 +206,7 @@ class _Across:
         behind = [*self._flags(placed, y), *self._axis(top, y)]
         svg = (
             f'<svg class="across" width="100%" height="{y + LINE}" role="group" '
-            f'aria-label="The operations, by client; time runs to the right">'
+            f'aria-label="Operations by client; time runs from left to right">'
             f'<g transform="translate({self._left:.0f})">{"".join([*behind, *parts])}</g></svg>'
         )
         return Drawing(self._needed, y + LINE, Markup(svg))
@@ -325,7 +325,7 @@ def downwards(operations: Sequence[Operation], marks: Sequence[Mark], look: Look
         texts.append(wrapped(o, bar + "".join(lines), look))
     return Markup(
         f'<svg class="down" width="100%" height="{y}" role="group" '
-        f'aria-label="The operations; time runs downwards">{"".join(texts)}</svg>'
+        f'aria-label="Operations; time runs from top to bottom">{"".join(texts)}</svg>'
     )
 
 

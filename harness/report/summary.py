@@ -29,20 +29,20 @@ class Row(NamedTuple):
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
     """Append a row of a table to a file; `header`: after the head of the table. `notes` are put
     before the reason. Raises `UsageError`."""
-    lines = ["", "| run | seed | verdict | why | report |", "|---|---|---|---|---|"]
+    lines = ["", "| run | seed | verdict | reason | report |", "|---|---|---|---|---|"]
     lines = lines if header else []
-    mark = f"{row.verdict}, passes" if row.passes else f"**{row.verdict}**"
+    mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
     mark = row.verdict if row.verdict == "valid" else mark
     seed = "" if row.seed is None else str(row.seed)
     why = _cell("; ".join([*notes, row.why]))
     if row.again:
-        why += f"<br>Again: <code>{_escaped(row.again)}</code>"
+        why += f"<br>Reproduce: <code>{_escaped(row.again)}</code>"
     lines.append(f"| {_cell(row.name)} | {seed} | {mark} | {why} | {_cell(row.report)} |")
     try:
         with path.open("a", encoding="utf-8", errors="replace") as file:
             file.write("".join(f"{line}\n" for line in lines))
     except OSError as e:
-        raise UsageError(f"--summary: can't write {path}: {e.strerror}") from e
+        raise UsageError(f"--summary: cannot write {path}: {e.strerror}") from e
 
 
 def _cell(text: str) -> str:

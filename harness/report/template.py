@@ -22,8 +22,8 @@ from harness.titles import title
 
 VIEWER: Final = Path(__file__).with_name("viewer")
 SCRIPTS: Final = (
-    "page", "operations", "points", "words", "rows", "axis", "selection", "logs", "table",
-    "witness", "lists", "live", "copy",
+    "page", "address", "copy", "operations", "points", "words", "rows", "axis", "selection", "logs",
+    "table", "witness", "lists", "live",
 )  # fmt: skip
 
 

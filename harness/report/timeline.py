@@ -107,4 +107,4 @@ def _faults(recorded: Recorded, end: int) -> Iterator[Line]:
         yield Line(name=kind, kind="fault", pieces=by_kind[kind])
     others = [piece for kind in kinds[len(alone) :] for piece in by_kind[kind]]
     if others:
-        yield Line(name=f"{len(kinds) - len(alone)} other kinds", kind="fault", pieces=others)
+        yield Line(name=f"{len(kinds) - len(alone)} other faults", kind="fault", pieces=others)

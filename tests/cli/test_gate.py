@@ -110,7 +110,7 @@ def test_each_situation_has_its_exit_code_and_outputs(
     head, _, row = (folder / "s.md").read_text().split("\n")[1:4]
     assert head.startswith("| run |")
     assert situation.verdict in row
-    repeats = "Again: <code>harness run --target" in row
+    repeats = "Reproduce: <code>harness run --target" in row
     assert repeats == (situation.verdict in ("invalid", "unknown"))
     printed = capsys.readouterr().out
     (line,) = printed.splitlines()
@@ -164,7 +164,7 @@ def test_strange_texts_are_shown_in_every_output(
 def test_the_summary_tells_a_known_failure_from_one_that_counts(folder: Path) -> None:
     outputs = ["--quiet", "--summary", "s.md"]
     assert run_command(["run", *LOSES, *outputs, "--baseline", "known.toml"]) == 0
-    assert "| invalid, passes |" in (folder / "s.md").read_text()
+    assert "| invalid (allowed) |" in (folder / "s.md").read_text()
     assert run_command(["run", *LOSES, *outputs, "--baseline", "half.toml"]) == 1
     assert "| **invalid** |" in (folder / "s.md").read_text()
 

@@ -47,7 +47,7 @@ def test_combinations_run_and_are_shown_together(
 
     good, bad = (made / f"{t}-set-partition,failover" for t in ("memorydb", "redis-model"))
     assert run_command(["compare", str(good), str(bad)]) == 1
-    assert "valid 2 of 2 -> 0 of 2; 2 invalid; linearizable fails now" in capsys.readouterr().out
+    assert "valid 2 of 2 -> 0 of 2; 2 invalid; linearizable now fails" in capsys.readouterr().out
     assert run_command(["compare", str(bad), str(good)]) == 0
     suites = [suite.get("name") for suite in ET.parse(folder / "j.xml").getroot()]
     kinds = "memorydb", "redis-model"

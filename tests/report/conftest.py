@@ -18,6 +18,7 @@ from harness.report.overview import write_overview
 from harness.results.listing import entries
 from harness.serve.app import application
 from tests.bench.test_bench import results as benchmarks
+from tests.hunt.test_page import write_hunt
 from tests.support.browsing import Page
 
 RUNS = {"register": 1, "rw-register": 1, "set": 0}  # workloads, and whether faults make them fail
@@ -43,6 +44,7 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
     run_command(["check", "--model", "all", "--report", str(folder / "check.html"), *histories])
     write_overview(folder / "index.html", entries(folder), title="3 runs")
     (folder / "bench.html").write_text(render(benchmarks()))
+    write_hunt(folder / "hunt")
     return folder
 
 

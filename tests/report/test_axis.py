@@ -92,7 +92,7 @@ def test_what_happened_beside_the_operations() -> None:
     history = made(600)
     told = axis(Recorded(history), ["n1", "n2", "n3"], results(history, [402, 2]))
     assert lanes(told) == {
-        "lost writes": [(2.001, 2.011, "2 acknowledged writes are lost")],
+        "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
         "outages": [(3.0, 4.001, "no operation on the primary succeeded")],
         "partition": [(2.0, 4.0, "n1 was cut off from n2")],
         "n1": [(0.0, 4.0, "n1 is the primary")],
@@ -241,13 +241,13 @@ def test_what_is_under_the_pointer_is_told(drawn: Page) -> None:
 
     assert point(3.0, "partition") == "2.000 s to 4.000 s: n1 was cut off from n2"
     assert point(5.0, "n2").endswith("n2 is the primary")
-    assert point(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes are lost"
+    assert point(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes were lost"
 
 
 def test_an_operation_is_reached_by_keys_and_a_click(drawn: Page) -> None:
     drawn.run("document.querySelector('.axis-plot').focus()")
     drawn.press("+", Keys.ARROW_DOWN, Keys.ARROW_DOWN)
-    assert told(drawn) == "3.011 s: write 301, key 1, client 1, failed by n1 after 1 ms"
+    assert told(drawn) == "3.011 s: write 301, key 1, client 1, failed at n1 after 1 ms"
     drawn.press(Keys.ARROW_UP, Keys.ENTER)
     index = heard(drawn, "jump")[-1]["index"]
     assert index == 2 * 300 + 2
@@ -279,12 +279,53 @@ def test_series_are_switched_off_by_their_legend(drawn: Page) -> None:
         """)
 
     amounts = [inked()]
-    for name in ("answered", "failed"):
+    for name in ("succeeded", "failed"):
         button = drawn.browser.find_element(By.XPATH, f"//button[normalize-space()='{name}']")
         button.click()
         assert button.get_dom_attribute("aria-pressed") == "false"
         amounts.append(inked())
     assert amounts[0] > amounts[1] > amounts[2] == 0
+
+
+RANGE = "document.querySelector('.axis-range')?.textContent"
+COUNT = "document.querySelector('.table-count')?.textContent"
+HIDDEN = "[...document.querySelectorAll('[aria-pressed=false]')].map(each => each.textContent)"
+
+
+def test_the_url_restores_zoom_series_and_filters(drawn: Page, run: Path) -> None:
+    whole = drawn.value(RANGE)
+    drawn.click(".axis-series-1")
+    drawn.click("[aria-label='zoom in']")
+    drawn.until("return location.hash.includes('from=')")
+    drawn.click(".table-filters input")
+    drawn.press("3")
+    drawn.click(".table-check:last-of-type input")
+    drawn.until(f"return {COUNT} === '60 of 600 operations'")
+    drawn.click("nav a[href='#faults']")
+    drawn.until("return location.hash.startsWith('#faults&')")
+    fragment = "#faults&hide=failed&from=1.5&to=4.5&client=3&follow=1"
+    assert drawn.value("location.hash") == fragment, "a link to a section keeps the view"
+
+    drawn.open("about:blank")
+    drawn.open(run.as_uri() + fragment)
+    drawn.until(f"return {RANGE} === '1.50 s to 4.50 s' && {COUNT} === '60 of 600 operations'")
+    assert drawn.value(HIDDEN) == ["failed"]
+    drawn.until("return scrollY > 0")
+
+    drawn.run("location.hash = 'client=4'")
+    drawn.until(f"return {RANGE} === arguments[0] && {COUNT} === '120 of 600 operations'", whole)
+    assert drawn.value(HIDDEN) == []
+
+
+@pytest.mark.parametrize(
+    "fragment",
+    ["%", "from=x&to=2&hide=%ff", "from=3&to=1&type=none", "from=9&to=Infinity&outcome=1&follow=x"],
+)
+def test_a_bad_fragment_is_ignored(page: Page, run: Path, fragment: str) -> None:
+    page.open("about:blank")
+    page.open(f"{run.as_uri()}#{fragment}")
+    page.until(f"return {RANGE} === '0.00 s to 6.00 s' && {COUNT} === '600 operations'")
+    assert page.complaints() == []
 
 
 def test_all_rows_are_there_on_a_narrow_screen(page: Page, run: Path) -> None:
@@ -344,7 +385,7 @@ def test_a_still_picture_is_for_paper_and_for_readers_without_scripts(
         page.browser.get(run.as_uri())
         picture = page.browser.find_element(By.CSS_SELECTOR, ".axis-still svg")
         assert picture.size["height"] > 200
-    assert {"answered", "failed", "partition", "n2"} <= set(picture_words(run))
+    assert {"succeeded", "failed", "partition", "n2"} <= set(picture_words(run))
 
 
 def picture_words(run: Path) -> list[str]:

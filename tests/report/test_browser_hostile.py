@@ -15,6 +15,7 @@ from harness.printing import as_shown
 from harness.report.overview import write_overview
 from harness.results.listing import entries
 from tests.bench.test_bench import results as benchmarks
+from tests.hunt.test_page import write_hunt
 from tests.report.conftest import serving
 from tests.support import hostile
 from tests.support.browsing import Page
@@ -61,7 +62,8 @@ def test_texts_of_others_are_shown_and_never_obeyed(
     write_overview(folder / "index.html", entries(folder), title=f"runs {text}")
     bench = benchmarks(machine=text, versions={"redis": text})
     (folder / "bench.html").write_text(render(bench))
-    for name in ("register/run01/report.html", "index.html", "bench.html"):
+    write_hunt(folder / "hunt", headline=text)
+    for name in ("register/run01/report.html", "index.html", "bench.html", "hunt/index.html"):
         look(page, folder / name, text)
     with serving(folder) as address:
         look(page, address, text)

@@ -14,7 +14,7 @@ PAGES = {
     "report": "redis-model-register-*/2*/report.html",
     "transactions": "redis-model-rw-register-*/2*/report.html",
     "valid": "redis-model-set-*/2*/report.html",
-    "check": "check.html", "matrix": "index.html", "bench": "bench.html",
+    "check": "check.html", "matrix": "index.html", "bench": "bench.html", "hunt": "hunt/index.html",
 }  # fmt: skip
 SERVED = ("runs", "compare")
 WIDTHS = (NARROW, 800, WIDE, 2500)

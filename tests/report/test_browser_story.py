@@ -61,6 +61,20 @@ def test_the_theme_is_chosen_by_key_and_lasts(report: Page) -> None:
     assert report.run(colour) == dark, "as the reader chose, not as the system is"
 
 
+@pytest.mark.parametrize("clipboard_api", [True, False])
+def test_a_command_is_copied_from_a_file_url(report: Page, clipboard_api: bool) -> None:
+    if not clipboard_api:
+        report.run("Object.defineProperty(navigator, 'clipboard', {value: undefined})")
+    item = f".head-next li:nth-child({2 + clipboard_api})"  # so that the two cases copy other texts
+    report.click(f"{item} button")
+    report.until(f"return document.querySelector('{item} button').textContent === 'Copied'")
+    report.click(".table-text input")
+    report.browser.switch_to.active_element.send_keys(Keys.CONTROL, "v")
+    pasted = report.value("document.activeElement.value")
+    assert pasted.startswith("harness ")
+    assert pasted == report.value(f"document.querySelector('{item} pre').textContent")
+
+
 def test_from_a_violation_to_its_operations_and_back(report: Page) -> None:
     whole, every = report.value(RANGE), report.value(COUNT)
 

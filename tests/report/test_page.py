@@ -73,17 +73,19 @@ def test_the_page_begins_with_the_verdict_and_has_every_part() -> None:
         "invalid redis register , faults partition, failover , seed 0 "
         "A stale read of key k after n2 was promoted"
     )
-    for part in ("n2 was promoted", "The whole run", "it held back 9 bytes",
+    for part in ("n2 was promoted", "Timeline", "it held back 9 bytes",
                  "harness run --seed 1", "Redis 7.0.15", "read 2"):  # fmt: skip
         assert part in text, part
 
 
-def test_claims_that_do_not_hold_come_first() -> None:
-    claims = {"holds": Verdict(valid=True, why="x"), "coverage": Verdict(valid=True, why="x"),
+def test_the_timeline_is_between_failed_and_passed_checks() -> None:
+    claims = {"copies": Verdict(valid=True, why="x"), "coverage": Verdict(valid=True, why="x"),
+              "open": Verdict(valid="unknown", why="z"),
               "fails": Verdict(valid=False, why="y")}  # fmt: skip
     results = Results(valid=False, why="y", expect="valid", claims=claims)
     text = text_of(render(document(RECORD, results, Recorded(history(2))), Path("results/x")))
-    assert "why invalid fails y valid holds x" in text
+    assert "result invalid Fails fails y unknown Open open z Timeline" in text
+    assert text.index("z Timeline") < text.index("result valid Replicas converge copies x")
 
 
 def test_a_proposed_option_replaces_the_one_of_the_run() -> None:
@@ -121,14 +123,14 @@ def test_what_an_application_has_lost_comes_first() -> None:
                       "coverage": Verdict(valid=True, why="x")})  # fmt: skip
     html = render(document(RECORD, results, Recorded(history(2))), Path("results/x"))
     text = text_of(html)
-    assert text.index("What is lost") < text.index("invalid kept-writes")
+    assert text.index("Lost writes") < text.index("Failed checks")
     told = (
-        "Acknowledged by n1 from 0.500 s to 1.500 s , during partition of 0.250 s ; n2 was "
+        "Acknowledged by n1 from 0.500 s to 1.500 s , during partition at 0.250 s ; n2 was "
         "promoted at 1.250 s 3 order:* order:1 order:2 … and 1 more 4 SET &lt;a&gt; "
         "stock 3 DECR stock"
     )
     assert told in text
-    assert "What is lost" not in text_of(page())
+    assert "Lost writes" not in text_of(page())
 
 
 def test_violations_are_told_by_kind() -> None:
@@ -143,10 +145,10 @@ def test_violations_are_told_by_kind() -> None:
     html = render(document(RECORD, results, Recorded(history(2))), Path("results/x"))
     text = text_of(html.partition('<template id="document"')[0])
     text = text[text.index("Violations 7 is") :]
-    assert re.findall("7 is lost|4 more of this kind|7 is read twice", text) == [
-        "7 is lost", "4 more of this kind", "7 is lost", "7 is read twice"]  # fmt: skip
+    assert re.findall("7 is lost|4 more of this type|7 is read twice", text) == [
+        "7 is lost", "4 more of this type", "7 is lost", "7 is read twice"]  # fmt: skip
     assert "1.500 s client 3 at n1 (primary): add &lt;7&gt;; outcome unknown" in text
-    assert "3 more were counted, and not kept." in text
+    assert "3 more were counted, but their details were not stored." in text
     assert "findings" not in text
 
 
@@ -206,7 +208,7 @@ def test_a_model_that_another_one_implies_held_too() -> None:
     held = Place(where="n1", held=["causal-convergence"], broke={"sequential": "x"}, unknown=[])
     asked = Place(where="n2", held=[], broke={}, unknown=["causal"])
     rows = dict(ladder([held, asked]))
-    assert rows["sequential"] == ["broken", ""]
-    assert rows["causal"] == ["held", "open"]
-    assert rows["monotonic-reads"] == ["held", ""]
+    assert rows["sequential"] == ["violated", ""]
+    assert rows["causal"] == ["holds", "unknown"]
+    assert rows["monotonic-reads"] == ["holds", ""]
     assert "linearizable" not in rows

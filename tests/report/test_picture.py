@@ -80,7 +80,7 @@ def test_operations_that_contradict_a_level_are_drawn(tmp_path: Path) -> None:
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6], "ok",
          ["WATCH a", "GET a: 1", "EXEC of DEL b: aborted"]),
         ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok",
-         ["SUBSCRIBE a heard 4", "SUBSCRIBE b heard nothing"]),
+         ["SUBSCRIBE a received 4", "SUBSCRIBE b received nothing"]),
     ],
 )  # fmt: skip
 def test_what_a_bar_says(f: str, value: Any, outcome: str, lines: list[str]) -> None:

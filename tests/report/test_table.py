@@ -192,7 +192,8 @@ def test_the_table_says_what_was_done(table) -> None:
     }
     browser = table(history(*did.values()))
     assert column(browser, "what") == list(did)
-    assert column(browser, "key") == ["k1"] * len(did)
+    keys = ["1/x 1/y" if f == "txn" else "1" for f, *_ in did.values()]
+    assert column(browser, "key") == keys, "as sentences name them, not as the server does"
     assert column(browser, "outcome")[2] == "unknown: timed out"
 
 
@@ -229,9 +230,10 @@ def test_filters_and_a_search_choose_operations(table) -> None:
         ("value or error", "ORDER", ["read order-7"]),
         ("value or error", "refused", ["write 17"]),
         ("value or error", "write 39", ["write 39"]),
-        ("key", "k2", ["read order-7"]),
+        ("key", "2", ["read order-7"]),
+        ("key", "k2", ["read order-7"]),  # its name on the server
         ("outcome", "failed or unknown", ["write 17"]),
-        ("kind", "read", ["read order-7"]),
+        ("type", "read", ["read order-7"]),
     ]:
         ask(browser, name, typed)
         assert column(browser, "what") == expected, (name, typed)
@@ -254,7 +256,15 @@ def test_the_keyboard_reaches_every_row_of_many(table) -> None:
     assert marked.get_dom_attribute("aria-rowindex") == "3000"
     grid.send_keys(Keys.ENTER)
     settled(browser)
-    assert "line 5997 of history.jsonl" in browser.find_element(By.CLASS_NAME, "table-details").text
+    details = browser.find_element(By.CLASS_NAME, "table-details").text
+    assert "line 5997 of history.jsonl" in details
+    assert "key\n1\nkey on the server\nh:k1" in details
+
+
+def test_a_type_is_chosen_by_its_whole_name(table) -> None:
+    browser = table(history(*[(f, [1, [1, 2]], "info", None) for f in ("cas", "cas-watch")]))
+    ask(browser, "type", "cas-watch")
+    assert column(browser, "kind") == ["cas-watch"]
 
 
 def test_a_jump_marks_the_operation(table) -> None:
@@ -284,7 +294,7 @@ def test_clocks_that_go_back_and_long_silences() -> None:
 def test_ten_thousand_clients(table) -> None:
     made = History(Op(n, 0, "invoke", n, "write", [1, n]) for n in range(10_000))
     browser = table(made)
-    assert column(browser, "took")[0] == "no answer"
+    assert column(browser, "took")[0] == "no reply"
     ask(browser, "client", "9876")
     assert column(browser, "what") == ["write 9876"]
 

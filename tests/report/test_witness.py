@@ -74,7 +74,7 @@ def test_the_arrow_keys_go_through_the_steps(page: Any) -> None:
     ActionChains(browser).send_keys(Keys.ARROW_RIGHT * 3).perform()
     assert status.text == (
         "3 of 3: event 4 client 1: read 1; "
-        "it can't come next: the state would have to be 1, but is 2"
+        "this operation cannot come next: the state would have to be 1, but is 2"
     )
     assert (classes(browser, "now"), classes(browser, "later")) == (["4"], [])
     current = browser.find_elements(By.CSS_SELECTOR, "[aria-current=step]")
@@ -117,7 +117,7 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
     html = render(document(RECORD, results, recorded), tmp_path)
     (tmp_path / "a.html").write_text(html)
     browser.get(f"file://{tmp_path}/a.html")
-    assert f"{count - 1} more of this kind" in browser.find_element(By.ID, "violations").text
+    assert f"{count - 1} more of this type" in browser.find_element(By.ID, "violations").text
     browser.find_element(By.CSS_SELECTOR, ".alike > summary").click()
     WebDriverWait(browser, 10).until(lambda _: browser.find_elements(By.CSS_SELECTOR, ".others li"))
     listed = browser.find_elements(By.CSS_SELECTOR, ".others li")

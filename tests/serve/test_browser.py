@@ -77,7 +77,7 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
         box.click()
     press(browser, "Compare the selected runs")
     WebDriverWait(browser, 20).until(url_contains("/compare"))
-    assert "1 invalid; set fails now" in rows(browser, 2)[1]
+    assert "1 invalid; set now fails" in rows(browser, 2)[1]
 
 
 def test_a_run_in_progress_is_followed(

@@ -149,7 +149,7 @@ def test_other_sites_can_t_have_a_browser_ask(client: TestClient) -> None:
 def test_runs_are_compared_and_downloaded(client: TestClient) -> None:
     runs = ["redis-queue-kill/run02", "redis-set-kill/run01"]
     page = client.get("/compare", params={"run": runs}).text
-    assert "valid 1 of 1 -&gt; 0 of 1; 1 invalid; set fails now" in page
+    assert "valid 1 of 1 -&gt; 0 of 1; 1 invalid; set now fails" in page
     assert client.get("/compare", params={"run": runs[:1]}).status_code == 400
     archive = zipfile.ZipFile(io.BytesIO(client.get("/zip/redis-set-kill/run01").content))
     assert sorted(archive.namelist()) == ["run01/report.html", "run01/results.json",

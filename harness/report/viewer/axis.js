@@ -11,7 +11,8 @@ const TITLE = 16; // pixels of a chart's name
 const TICKS = 20; // pixels of the labels of time
 const SERIES = [...OUTCOMES_IN_WORDS, "median", "99th percentile"];
 const HELP =
-  "Drag to zoom in, or turn the wheel with Ctrl. Keys: + − ← → Home, ↑ ↓ for operations.";
+  "Drag or Ctrl+scroll to zoom. Keys: + − zoom, ← → pan, Home resets, ↑ ↓ select an operation.";
+const SETTLE_MS = 150; // until a zoom is stored in the URL: browsers limit the rate of such changes
 
 /** @typedef {{kind: keyof typeof HIGH, name: string, top: number, lane?: data.Lane}} AxisRow */
 
@@ -28,6 +29,7 @@ views.set("axis", async (place, shown) => {
     place.append(axis.view);
     place.dataset.drawn = "";
     await axis.draw();
+    revealShared(place, ["from", "to", "hide"]);
   };
   window.addEventListener("grown", draw);
   await draw();
@@ -63,7 +65,7 @@ class TimeAxis {
     this.picture = sketch("svg", { "aria-hidden": "true" });
     this.plot = element(
       "div",
-      { class: "axis-plot", tabindex: 0, role: "application", "aria-label": `Time axis. ${HELP}` },
+      { class: "axis-plot", tabindex: 0, role: "application", "aria-label": `Timeline. ${HELP}` },
       this.canvas,
       this.picture,
     );
@@ -71,7 +73,31 @@ class TimeAxis {
     this.legend = SERIES.map((name) => this.switchOf(name));
     const bar = element("div", { class: "axis-bar" }, this.zooms(), this.range, ...this.legend);
     this.view = element("div", { class: "axis-view" }, bar, this.whole, this.said, this.plot);
+    this.storing = 0; // the timer of `store`
     this.listen();
+    followFragment((state) => this.restore(state));
+  }
+
+  /**
+   * Shows the time range and the series that the URL names. Times are in seconds there.
+   * @param {URLSearchParams} state
+   */
+  restore(state) {
+    const hidden = (state.get("hide") ?? "").split(",");
+    this.off = new Set(SERIES.filter((name) => hidden.includes(name)));
+    for (const [i, name] of SERIES.entries())
+      this.legend[i].setAttribute("aria-pressed", String(!this.off.has(name)));
+    const [from, to] = ["from", "to"].map((name) => Number(state.get(name) ?? Number.NaN) * 1e6);
+    if (from >= 0 && from < this.end && from < to && Number.isFinite(to)) this.show(from, to);
+    else if (this.to - this.from < this.end) this.show(0, this.end);
+    else this.refresh();
+    clearTimeout(this.storing);
+  }
+
+  store() {
+    /** @param {number} time */
+    const seconds = (time) => (this.to - this.from < this.end ? `${Math.round(time) / 1e6}` : "");
+    remember({ from: seconds(this.from), to: seconds(this.to), hide: [...this.off].join(",") });
   }
 
   /**
@@ -110,7 +136,7 @@ class TimeAxis {
     /** @type {Omit<AxisRow, "top">[]} */
     const rows = [
       { kind: "points", name: "latency" },
-      { kind: "rates", name: "per second" },
+      { kind: "rates", name: "operations per second" },
     ];
     for (const lane of this.lanes) rows.push({ kind: "lane", name: lane.name, lane });
     let top = TICKS;
@@ -125,9 +151,9 @@ class TimeAxis {
   zooms() {
     /** @type {[string, string, () => void][]} */
     const steps = [
-      ["in", "zoom in", () => this.zoom(0.5)],
-      ["out", "zoom out", () => this.zoom(2)],
-      ["all", "show all", () => this.show(0, this.end)],
+      ["Zoom in", "zoom in", () => this.zoom(0.5)],
+      ["Zoom out", "zoom out", () => this.zoom(2)],
+      ["Show all", "show all", () => this.show(0, this.end)],
     ];
     const buttons = steps.map(([text, name, step]) => {
       const button = element("button", { type: "button", "aria-label": name }, text);
@@ -157,6 +183,7 @@ class TimeAxis {
     button.addEventListener("click", () => {
       if (!this.off.delete(name)) this.off.add(name);
       button.setAttribute("aria-pressed", String(!this.off.has(name)));
+      this.store();
       this.refresh();
     });
     return button;
@@ -173,6 +200,8 @@ class TimeAxis {
     this.from = Math.max(0, Math.min(this.end - span, from));
     this.to = this.from + span;
     this.refresh();
+    clearTimeout(this.storing);
+    this.storing = setTimeout(() => this.store(), SETTLE_MS);
     tell("range", { from: this.from, to: this.to });
   }
 
@@ -202,9 +231,10 @@ class TimeAxis {
 
   /** @returns {Scale} */
   scale() {
-    const names = this.rows.map((row) => row.name.length * LETTER + 8);
+    // The names of charts stand above them, and need no room on the left.
+    const names = this.rows.map((row) => (row.lane ? row.name.length * LETTER + 8 : 0));
     const width = this.plot.clientWidth;
-    const left = Math.min(width * 0.4, Math.max(52, ...names));
+    const left = Math.min(width * 0.4, Math.max(74, ...names));
     return { from: this.from, to: this.to, left, right: width - EDGE };
   }
 

@@ -309,7 +309,8 @@ declare namespace data {
   }
 
   /**
-   * A claim: its verdict as a word, the reason, and its evidence as (name, text).
+   * A claim: its verdict as a word, the reason, and its evidence as (name, text). `tables`: the
+   * parts of the evidence that the page shows as tables, by name.
    */
   interface ClaimRow {
     name: string;
@@ -317,6 +318,20 @@ declare namespace data {
     judged: boolean;
     why: string;
     evidence: Array<[string, string]>;
+    tables: Record<string, Table>;
+  }
+
+  /**
+   * Structured evidence as a table.
+   *
+   * Attributes:
+   *     columns: The headings; empty if the first cell of each row is its name.
+   *     omitted: The number of rows beyond `MAX_ROWS`.
+   */
+  interface Table {
+    columns: Array<string>;
+    rows: Array<Array<string>>;
+    omitted: number;
   }
 
   /**
@@ -479,9 +494,10 @@ declare namespace data {
    * line breaks. `columns`: `call`, when an operation began, as the difference to the one before;
    * `took`, one more than the time until its completion, or 0 without one; `index`, the position of
    * its invocation in the history, as a difference; `outcome`: 0 ok, 1 fail, 2 unknown; `process`,
-   * `f`, `key`, `node`, which answered, and `error`, by number; `value`, a line of JSON each, or of
-   * a long one `…` and a JSON object: `words`, what was done, `begins`, its first characters, and
-   * the number of its `bytes`.
+   * `f`, `key`, `stored` (the name of the key on the server, if `key` is another), `node`, which
+   * answered, and `error`, by number; `value`, a line of JSON each, or of a long one `…` and a JSON
+   * object: `words`, what was done, `begins`, its first characters, and the number of its
+   * `bytes`.
    */
   interface Operations {
     count: number;

@@ -13,10 +13,19 @@ views.set("list", (place, shown) => {
   place.addEventListener("toggle", ({ target }) => unpack(target, shown), true);
   const list = new List(place, [...place.tHead.rows[0].cells]);
   if (!place.id) return;
-  const read = () => list.read(new URLSearchParams(location.hash.slice(1)));
-  window.addEventListener("hashchange", read);
-  read();
+  followFragment((state) => list.read(state));
+  window.addEventListener("hashchange", unfoldLinked);
+  unfoldLinked();
 });
+
+/** Opens the entry that the fragment names. */
+function unfoldLinked() {
+  const { anchor } = parsedFragment();
+  const fold = anchor?.querySelector("details");
+  if (!fold) return;
+  fold.open = true;
+  anchor?.scrollIntoView();
+}
 
 /**
  * @param {EventTarget | null} fold that was opened or closed
@@ -143,21 +152,14 @@ class List {
 
   /** @param {URLSearchParams} address */
   read(address) {
-    for (const [name, field] of this.chosen) field.value = address.get(name) ?? "";
+    for (const [name, field] of this.chosen) setField(field, address.get(name));
     this.sort(address.get("sort") ?? "");
     this.filter();
-    const named = document.getElementById(decodeURIComponent(location.hash.slice(1)));
-    const fold = named?.querySelector("details");
-    if (!fold) return;
-    fold.open = true;
-    named?.scrollIntoView();
   }
 
   write() {
-    const address = new URLSearchParams();
-    for (const [name, field] of this.chosen) if (field.value) address.set(name, field.value);
-    if (this.sorted) address.set("sort", this.sorted);
-    history.replaceState(null, "", `#${address}`);
+    const chosen = [...this.chosen].map(([name, field]) => [name, field.value]);
+    remember({ ...Object.fromEntries(chosen), sort: this.sorted });
   }
 }
 

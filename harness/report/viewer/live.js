@@ -32,7 +32,7 @@ views.set("live", async (place, shown) => {
     try {
       news = await (await fetch(`${run}?since=${since}`)).json();
     } catch {
-      place.textContent = "harness serve does not answer";
+      place.textContent = "harness serve is not responding";
       continue;
     }
     if (news.judged) location.reload();
@@ -96,7 +96,7 @@ function joined(all, kept, more) {
   const count = kept + more.count;
   /** @type {Record<string, string[]>} */
   const names = {};
-  /** @param {"process" | "f" | "key" | "node" | "error"} column */
+  /** @param {"process" | "f" | "key" | "stored" | "node" | "error"} column */
   const numbered = (column) => {
     const known = [...all.names[column]];
     const numbers = new Map(known.map((name, number) => [name, number]));
@@ -141,7 +141,7 @@ function joined(all, kept, more) {
       more.lines.map((at) => at + size),
     ),
     ...{ process: numbered("process"), f: numbered("f"), key: numbered("key") },
-    ...{ node: numbered("node"), error: numbered("error") },
+    ...{ stored: numbered("stored"), node: numbered("node"), error: numbered("error") },
   };
 }
 

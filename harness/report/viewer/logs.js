@@ -46,13 +46,15 @@ async function logsAround(logs, from) {
   const others = logs.files.filter((file) => file.told < file.lines);
   const links = others.map((file) => {
     const link = element("a", { href: `logs/${file.name}` }, asShown(file.name));
-    const told = file.told ? `has ${file.lines - file.told} more lines` : "has no times that fit";
+    const told = file.told
+      ? `has ${file.lines - file.told} more lines`
+      : "has no timestamps within this run";
     return element("li", {}, link, ` ${told}`);
   });
   return [
     shown.length
       ? element("table", { class: "table-logs" }, ...rows)
-      : element("p", { class: "soft" }, "No process logged anything with a time of this run."),
+      : element("p", { class: "soft" }, "The logs have no lines with a timestamp within this run."),
     element("ul", { class: "soft" }, ...links),
   ];
 }

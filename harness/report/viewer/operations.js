@@ -3,7 +3,7 @@
 const PART = 1 << 20; // characters of base 64 that are decoded at once: more would hold up the page
 const SLICE_MS = 15; // after which long work lets the browser draw
 const decoder = new TextDecoder();
-const OUTCOMES_IN_WORDS = ["answered", "failed", "unknown"];
+const OUTCOMES_IN_WORDS = ["succeeded", "failed", "unknown"];
 
 /**
  * The operations, in order of invocation: a row each. `call` and `end`: µs since the clients began, or
@@ -21,6 +21,7 @@ const OUTCOMES_IN_WORDS = ["answered", "failed", "unknown"];
  * @property {Numbers} process
  * @property {Numbers} f
  * @property {Numbers} key
+ * @property {Numbers} stored
  * @property {Numbers} node
  * @property {Numbers} error
  * @property {LongText} value
@@ -127,10 +128,10 @@ async function unpackedOperations(packed) {
     if (row % 10000 === 9999) await slices.pause();
   }
   lines[count] = value.bytes.length;
-  const { outcome, process, f, key, node, error } = found;
+  const { outcome, process, f, key, stored, node, error } = found;
   return {
     ...{ count, timed, names, call, end, index, lines, value },
-    ...{ outcome: /** @type {Uint8Array} */ (outcome), process, f, key, node, error },
+    ...{ outcome: /** @type {Uint8Array} */ (outcome), process, f, key, stored, node, error },
   };
 }
 
@@ -218,7 +219,7 @@ function inWords(f, value, answered) {
     const told = list
       .filter(([what]) => answered || (what !== "r" && what !== "read"))
       .map(([what, key, each]) => `${DID[what] ?? what} ${key}: ${brief(each)}`);
-    if (!told.length) return "only reads";
+    if (!told.length) return "read-only";
     const more = told.length - BRIEF;
     return (more <= 1 ? told : [...told.slice(0, BRIEF), `and ${more} more steps`]).join(", ");
   }
@@ -229,7 +230,7 @@ function inWords(f, value, answered) {
   if (f === "listen" && answered && value?.constructor === Object)
     return (
       Object.entries(value)
-        .map(([name, each]) => `${name} heard ${brief(each?.heard ?? null)}`)
+        .map(([name, each]) => `${name} received ${brief(each?.heard ?? null)}`)
         .join(", ") || f
     );
   if (typeof value?.amount !== "undefined") {

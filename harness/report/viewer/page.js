@@ -64,7 +64,9 @@ function scrollByKeyboard(within) {
         else target.removeAttribute(name);
     }
   });
-  for (const place of within.querySelectorAll(".card:not([tabindex]), .card > div:not([tabindex])"))
+  for (const place of within.querySelectorAll(
+    ".card:not([tabindex]), .card > div:not([tabindex]), .scrolls",
+  ))
     sized.observe(place);
 }
 
@@ -99,5 +101,6 @@ async function start() {
   const theme = element("button", { type: "button", class: "theme" }, "light / dark");
   theme.addEventListener("click", chooseTheme);
   document.querySelector("main")?.prepend(theme);
+  watchFragment();
   enliven(document, all);
 }

@@ -1,6 +1,7 @@
 // Which operations a reader asks for, out of a million, without a pause of the page.
 
 const BLOCK = 4096; // rows whose values are searched at once
+const NOT_OK = "failed or unknown";
 const WIDEST = 2 ** 32 - 1;
 
 /**
@@ -30,7 +31,11 @@ async function selected(all, wanted, ended) {
   /** @type {[Numbers, Uint8Array][]} */
   const tests = [];
   if (wanted.client) tests.push([all.process, await fitting(names.process, wanted.client, slices)]);
-  if (wanted.key) tests.push([all.key, await fitting(names.key, wanted.key, slices)]);
+  if (wanted.key) {
+    const keys = await fitting(names.key, wanted.key, slices);
+    if (keys.includes(1)) tests.push([all.key, keys]);
+    else tests.push([all.stored, await fitting(names.stored, wanted.key, slices)]); // as in the logs
+  }
   /** @type {[Numbers, string[], string][]} */
   const chosen = [
     [all.f, names.f, wanted.kind],
@@ -38,7 +43,10 @@ async function selected(all, wanted, ended) {
     [all.outcome, OUTCOMES_IN_WORDS, wanted.outcome],
   ];
   for (const [column, texts, text] of chosen)
-    if (text) tests.push([column, await marked(texts, slices, (name) => text.includes(name))]);
+    if (text) {
+      const accepted = text === NOT_OK ? OUTCOMES_IN_WORDS.slice(1) : [text];
+      tests.push([column, await marked(texts, slices, (name) => accepted.includes(name))]);
+    }
   const { range, slowest } = wanted;
   const text = wanted.text.trim();
   if (!tests.length && !range && !text && !slowest) return null;

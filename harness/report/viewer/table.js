@@ -4,6 +4,8 @@ const LENGTH_MAX = 8e6; // pixels: browsers draw nothing below some 17 million
 const COMPLETIONS = 50; // names that are offered for what was typed
 const TEXT_MAX = 400; // characters of a cell; the details have all
 const TABLE_COLUMNS = ["at", "took", "client", "kind", "key", "what", "outcome", "node"];
+/** @type {Record<string, string>} the headings that differ from the names of their columns */
+const HEADINGS = { at: "start", took: "latency", kind: "type", what: "operation" };
 
 views.set("table", async (place, shown) => {
   const all = await shown.operations();
@@ -22,10 +24,9 @@ views.set("table", async (place, shown) => {
     table.mark(table.positionOf(row));
   });
   window.addEventListener("grown", () => filters.select(true));
-  const search = new URLSearchParams(location.hash.slice(1)).get("search");
-  if (search) filters.text.value = search;
-  await filters.select();
-  if (search) place.scrollIntoView();
+  followFragment((state) => filters.restore(state));
+  await filters.selecting;
+  revealShared(place, Object.keys(filters.fields));
 });
 
 /** The controls above the table, which choose its rows. */
@@ -43,9 +44,9 @@ class Filters {
     this.client = element("input", { autocomplete: "off", size: 6 });
     this.key = element("input", { autocomplete: "off", size: 10 });
     this.kind = choice(all.names.f.toSorted());
-    this.outcome = choice([...OUTCOMES_IN_WORDS, "failed or unknown"]);
+    this.outcome = choice([...OUTCOMES_IN_WORDS, NOT_OK]);
     this.node = choice(all.names.node.toSorted());
-    this.text = element("input", { type: "search", placeholder: "7, or a part of a text" });
+    this.text = element("input", { type: "search", placeholder: "a number, or part of a text" });
     this.slowest = element("input", { type: "checkbox" });
     this.follows = element("input", { type: "checkbox", disabled: !all.timed });
     this.count = element("p", { role: "status", class: "table-count" });
@@ -54,15 +55,38 @@ class Filters {
       { class: "table-filters", role: "search", "aria-label": "operations" },
       completed("client", this.client, all.names.process),
       completed("key", this.key, all.names.key),
-      element("label", {}, "kind", this.kind),
+      element("label", {}, "type", this.kind),
       element("label", {}, "outcome", this.outcome),
       element("label", {}, "node", this.node),
       element("label", { class: "table-text" }, "value or error", this.text),
       element("label", { class: "table-check" }, this.slowest, "slowest first"),
-      element("label", { class: "table-check" }, this.follows, "only the time shown above"),
+      element("label", { class: "table-check" }, this.follows, "only the timeline's range"),
     );
+    /** The controls, by the names of their parameters in the URL. */
+    this.fields = {
+      ...{ client: this.client, key: this.key, type: this.kind, outcome: this.outcome },
+      ...{ node: this.node, search: this.text, slowest: this.slowest, follow: this.follows },
+    };
+    this.selecting = Promise.resolve();
     for (const event of ["input", "change"])
-      this.place.addEventListener(event, () => this.select());
+      this.place.addEventListener(event, () => {
+        this.store();
+        this.select();
+      });
+  }
+
+  /** @param {URLSearchParams} state */
+  restore(state) {
+    for (const [name, field] of Object.entries(this.fields)) setField(field, state.get(name));
+    this.selecting = this.select();
+  }
+
+  store() {
+    const values = Object.entries(this.fields).map(([name, field]) => [
+      name,
+      "checked" in field && field.type === "checkbox" ? (field.checked ? "1" : "") : field.value,
+    ]);
+    remember(Object.fromEntries(values));
   }
 
   /**
@@ -106,6 +130,7 @@ class Filters {
     for (const each of [this.client, this.key, this.kind, this.outcome, this.node, this.text])
       each.value = "";
     this.follows.checked = false;
+    this.store();
     return this.select();
   }
 }
@@ -174,7 +199,7 @@ class OperationsTable {
     this.due = 0;
     this.telling = false;
     const names = TABLE_COLUMNS.map((name) =>
-      element("div", { role: "columnheader", class: name }, name),
+      element("div", { role: "columnheader", class: name }, HEADINGS[name] ?? name),
     );
     this.head = element("div", { role: "row", "aria-rowindex": 1, class: "table-row" }, ...names);
     this.told = element("div", { role: "gridcell" });
@@ -357,7 +382,7 @@ class OperationsTable {
    */
   logged(row) {
     if (!this.all.timed || !this.logs.files.length) return [];
-    const summary = element("summary", {}, "around this moment in the logs");
+    const summary = element("summary", {}, "Log lines around this time");
     const details = element("details", {}, summary);
     const open = async () => {
       details.append(...(await logsAround(this.logs, this.all.call[row])));
@@ -406,7 +431,7 @@ function at(all, time) {
  */
 function tookOf(all, row) {
   const took = all.end[row] - all.call[row];
-  if (!Number.isFinite(took)) return "no answer";
+  if (!Number.isFinite(took)) return "no reply";
   return all.timed ? `${(took / 1000).toFixed(took < 1000 ? 2 : 1)} ms` : `${took} events`;
 }
 
@@ -439,12 +464,13 @@ function detailsOf(all, row) {
   const line = `history.jsonl#:~:text=%22index%22%3A${index}%2C`;
   const known = [
     ["value", element("code", {}, asShown(text), cut ? "…" : "")],
-    ["", cut ? `the first characters of ${cut.toLocaleString("en")} bytes` : ""],
-    ["who", `${kind} of client ${client}${node && `, answered by ${node}`}`],
-    ["keys", keys],
-    ["when", `${began}${ended}: ${took}`],
+    ["", cut ? `truncated; the whole value has ${cut.toLocaleString("en")} bytes` : ""],
+    ["operation", `${kind} by client ${client}${node && ` at ${node}`}`],
+    ["key", keys],
+    ["key on the server", asShown(all.names.stored[all.stored[row]].replaceAll("\n", " "))],
+    ["time", `${began}${ended}: ${took}`],
     ["outcome", outcome],
-    ["recorded", element("a", { href: line }, `line ${index + 1} of history.jsonl`)],
+    ["source", element("a", { href: line }, `line ${index + 1} of history.jsonl`)],
   ];
   const shown = known.filter(([, what]) => what);
   const list = shown.flatMap(([name, what]) => [element("dt", {}, name), element("dd", {}, what)]);

@@ -54,10 +54,11 @@ function jump(event) {
   const link = event.target instanceof Element && event.target.closest("a[data-op]");
   if (!link) return;
   event.preventDefault();
-  tell("jump", { index: Number(link.getAttribute("data-op")) });
   const table = document.getElementById("operations");
+  if (table) history.pushState(null, "", location.href); // Back returns to the view before the jump
+  tell("jump", { index: Number(link.getAttribute("data-op")) });
   if (!table) return;
-  history.pushState(null, "", "#operations"); // so that one can go back to where one was
+  writeFragment(table.id);
   table.scrollIntoView();
 }
 

@@ -42,7 +42,7 @@ function operationTold(all, row) {
   const [key, node] = [names.key[all.key[row]].replaceAll("\n", " "), names.node[all.node[row]]];
   const error = names.error[all.error[row]];
   const who = `${key && `key ${key}, `}client ${names.process[all.process[row]]}`;
-  const outcome = `${OUTCOMES_IN_WORDS[all.outcome[row]]}${node && ` by ${node}`}`;
+  const outcome = `${OUTCOMES_IN_WORDS[all.outcome[row]]}${node && ` at ${node}`}`;
   const took = `${outcome} after ${lasting(end[row] - call[row])}${error && `: ${error}`}`;
   const words = toldOf(all, row).words.slice(0, WORDS);
   return asShown(`${moment(end[row], 1000)}: ${words}, ${who}, ${took}`);
@@ -77,7 +77,7 @@ function standing(lanes, time, step) {
     .flatMap((lane) => lane.periods)
     .filter(({ begin, end }) => begin <= time && time < end);
   const what = stood.map(({ sentence }) => sentence).join("; ");
-  return `${moment(time, step)}: ${what || "nothing but operations"}`;
+  return `${moment(time, step)}: ${what || "no faults or other events"}`;
 }
 
 /**

@@ -1,0 +1,148 @@
+"""The evidence of a check as text and tables. results.json has the same data as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.violations import TYPES
+
+MAX_ROWS: Final = 50  # of a table, and items of a list
+MAX_COLUMNS: Final = 6  # a wider table with few rows is transposed
+# Fields that have their own section or picture in a report.
+SHOWN_ELSEWHERE: Final = frozenset(
+    {"witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
+     "lost_writes", "others", "windows", "others_by_id", "violations_by_id", "violation"}
+)  # fmt: skip
+UNITS: Final = ("s", "ms", "ns")  # suffixes of fields
+# Fields whose names do not explain themselves. They are part of results.json and cannot change.
+LABELS: Final = {
+    "available": "fraction of time available",
+    "broken": "violated",
+    "came_back": "reappeared",
+    "configurations": "states searched",
+    "dialogues": "scenarios",
+    "doubled": "duplicated",
+    "doubled_sample": "sample of duplicates",
+    "heard": "messages received",
+    "holds": "satisfied",
+    "index": "history index",
+    "indices": "history indices",
+    "looks": "polls",
+    "lost_sample": "sample of lost values",
+    "ops_per_s": "operations per second",
+    "read_after_deadline": "reads after expiry",
+    "read_before_deadline": "reads before expiry",
+    "what": "description",
+    "why": "reason",
+    "window_count": "outages",
+}
+
+
+class Table(msgspec.Struct, kw_only=True):
+    """Structured evidence as a table.
+
+    Attributes:
+        columns: The headings; empty if the first cell of each row is its name.
+        omitted: The number of rows beyond `MAX_ROWS`.
+    """
+
+    columns: list[str]
+    rows: list[list[str]]
+    omitted: int = 0
+
+
+def evidence_rows(evidence: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return each field as (label, text), except those that the report shows elsewhere."""
+    return [(label, _text(value)) for label, value in _fields(evidence).items()]
+
+
+def evidence_tables(evidence: Mapping[str, Any]) -> dict[str, Table]:
+    """Return the fields of `evidence_rows` that are easier to read as tables, by label."""
+    tables = {label: _table(value) for label, value in _fields(evidence).items()}
+    return {label: table for label, table in tables.items() if table is not None}
+
+
+def _fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
+    fields = {}
+    for name, value in evidence.items():
+        if name in SHOWN_ELSEWHERE and not isinstance(value, int):
+            continue
+        plain = msgspec.to_builtins(value)
+        if name == "violations" and isinstance(plain, dict):
+            plain = _violations(plain, evidence.get("violations_by_id", {}))
+        label = _label(name)
+        fields[name if label in fields else label] = plain
+    return fields
+
+
+def _violations(by_kind: Mapping[str, Any], by_id: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the counts of violations under the wording that the rest of the page uses."""
+    worded = {TYPES[id].many: count for id, count in by_id.items() if id in TYPES}
+    return worded if len(worded) == len(by_id) > 0 else by_kind
+
+
+def _label(name: object) -> str:
+    text = str(name)
+    stem, _, suffix = text.rpartition("_")
+    if text not in LABELS and stem and suffix in UNITS:
+        return f"{stem.replace('_', ' ')} ({suffix})"
+    return LABELS.get(text) or text.replace("_", " ")
+
+
+def _table(value: Any) -> Table | None:
+    if not value or not isinstance(value, dict | list | tuple):
+        return None
+    records = list(value.values() if isinstance(value, dict) else value)
+    shown, omitted = records[:MAX_ROWS], max(0, len(records) - MAX_ROWS)
+    names = [[str(name)] for name in value] if isinstance(value, dict) else [[]] * len(shown)
+    if all(isinstance(record, dict) for record in shown):
+        fields = list(dict.fromkeys(field for record in shown for field in record))
+        columns = ["name"] * len(names[0]) + [_label(field) for field in fields]
+        cells = [[_cell(record, field) for field in fields] for record in shown]
+    elif isinstance(value, dict):
+        columns, cells = [], [[_text(record)] for record in shown]
+    else:
+        return None
+    rows = [[*name, *row] for name, row in zip(names, cells, strict=False)]
+    if len(columns) > max(MAX_COLUMNS, len(rows)):
+        columns, rows = [], [list(row) for row in zip(columns, *rows, strict=True)]
+    return Table(columns=columns, rows=rows, omitted=omitted)
+
+
+def _cell(record: Mapping[str, Any], field: str) -> str:
+    if field not in record:
+        return ""
+    value = record[field]
+    if field == "time" and type(value) is int:  # nanoseconds, as everywhere in a history
+        return f"{value / 1e9:.3f} s"
+    return _text(value)
+
+
+def _text(value: Any) -> str:
+    """Return a value as a phrase. Names inside it may be keys of the database, and stay as is."""
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, dict):
+        return _joined([f"{name}: {_nested(each)}" for name, each in value.items()])
+    if isinstance(value, list | tuple):
+        if _is_command(value):
+            return " ".join(value)
+        return _joined([_nested(each) for each in value])
+    return "none" if value is None else str(value)
+
+
+def _nested(value: Any) -> str:
+    return f"({_text(value)})" if value and isinstance(value, dict | list | tuple) else _text(value)
+
+
+def _joined(items: Sequence[str]) -> str:
+    more = [f"and {len(items) - MAX_ROWS:,} more"] if len(items) > MAX_ROWS else []
+    return ", ".join([*items[:MAX_ROWS], *more]) or "none"
+
+
+def _is_command(value: Sequence[Any]) -> bool:
+    words = all(isinstance(each, str) and each and " " not in each for each in value)
+    return words and len(value) > 1 and value[0].isalpha() and value[0].isupper()
