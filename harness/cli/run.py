@@ -219,7 +219,8 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     type=Time(),
     default=None,
     help="Mean fault-free time before each cycle. With 0, the next fault can hit before the "
-    "database has recovered, for example while a replica still lags.  [default: same as --interval]",
+    "database has recovered, for example while a replica still lags.  "
+    "[default: same as --interval]",
 )
 @click.option(
     "--client-processes",
