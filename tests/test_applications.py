@@ -226,12 +226,14 @@ def test_what_is_held_is_written_between_what_is_known_later(tmp_path: Path) -> 
     ("ended", "told"),
     [
         (ApplicationEnded(code=1, runs=1, failed=1, seconds=3.5, output=["a", "b", "1 failed"]),
-         "exit code 1 after 3.5 s: b | 1 failed"),
-        (ApplicationEnded(code=0, runs=9, stopped=True, seconds=60), "0 of 9 runs failed in 60 s"),
+         "the application ended with exit code 1 after 3.5 s: b | 1 failed"),
+        (ApplicationEnded(code=0, runs=9, stopped=True, seconds=60), (
+            "0 of 9 runs of the application failed in 60 s"
+        )),
         (ApplicationEnded(code=-9, runs=9, failed=2, stopped=True, seconds=60),
-         "2 of 9 runs failed in 60 s, the first with signal SIGKILL"),
+         "2 of 9 runs of the application failed in 60 s, the first with signal SIGKILL"),
         (ApplicationEnded(stopped=True, seconds=600),
-         "it was stopped after 600 s, and had not ended by itself"),
+         "the application was still running after 600 s and was stopped"),
     ],
 )  # fmt: skip
 def test_how_an_application_ended_is_measured(ended: ApplicationEnded, told: str) -> None:

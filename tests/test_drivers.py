@@ -72,7 +72,10 @@ def test_a_careless_driver_is_told_apart_from_the_servers(
     others = {name: claim.valid for name, claim in results.claims.items() if name != "driver"}
     assert set(others.values()) == {True}, others
     report = nothing_left / "driver" / "latest" / "report.html"
-    assert "The driver broke a promise; the database kept its own" in report.read_text()
+    assert (
+        "The client library violated a guarantee; no violation was found in the database"
+        in report.read_text()
+    )
 
 
 LEAKS = """
@@ -211,7 +214,7 @@ def test_a_cache_that_ignores_invalidations_is_stale(how, valid, nothing_left):
 def test_a_driver_without_a_cache_proves_nothing_of_one(nothing_left):
     results = play(nothing_left, "redis-py", workload="cache")
     assert results.valid == "unknown"
-    assert "needs a client-side cache" in results.claims["fresh-cache"].why
+    assert "enable client-side caching" in results.claims["fresh-cache"].why
 
 
 @pytest.mark.real

@@ -132,7 +132,10 @@ for database in 0, 1:
         results, seen = run(tmp_path, port, application, TrafficSeen)
     assert (seen.empty, seen.before) == (False, {"1": ["list 3"]})
     assert results.valid is True, results.why
-    told = "15 of 16 written keys were judged, the others not, for what was there before (1)"
+    told = (
+        "15 of 16 written keys were checked; the rest could not be checked because of existing "
+        "data (1 key)"
+    )
     assert results.claims["judged-keys"].why == told
 
 
@@ -166,7 +169,9 @@ def test_a_write_of_others_is_told_and_no_loss(tmp_path: Path, port: int) -> Non
     assert re.fullmatch(r"127\.0\.0\.1:\d+ \((client, )?(ping, )?del\)", writer)
     kept = results.claims["kept-writes"]
     assert kept.valid == "unknown"
-    assert kept.why.startswith(f"others wrote to n1, too: 1 DEL from {writer}, which may explain ")
+    assert kept.why.startswith(
+        f"unrecorded programs also wrote to n1: 1 DEL from {writer}, which may explain "
+    )
     assert results.valid == "unknown"
 
 
@@ -184,7 +189,11 @@ def test_what_a_user_may_not_ask_is_not_known(tmp_path: Path, denied: str, why: 
         results, seen = run(tmp_path, port, PATIENT, username="ann")
     assert (seen.untold or "").startswith(why or "")
     assert seen.written == {}
-    told = f"others may have written, as {seen.untold}" if why else "nothing reached the servers"
+    told = (
+        f"unrecorded programs may have written to the servers, because {seen.untold}"
+        if why
+        else "no other program bypassed"
+    )
     assert results.claims["others"].why.startswith(told)
 
 
@@ -218,5 +227,8 @@ def test_a_loss_is_told_where_others_only_read(
     assert (seen.written, seen.writers) == ({}, [])
     (reader,) = seen.readers
     assert reader.endswith("(ping, get)")
-    assert results.claims["others"].why == f"others only read or asked: {reader}"
+    assert (
+        results.claims["others"].why
+        == f"other programs bypassed the recording proxy, but did not write: {reader}"
+    )
     assert results.claims["kept-writes"].valid is False, results.why

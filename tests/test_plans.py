@@ -126,7 +126,7 @@ def test_faults_without_room_are_printed(
     out = capsys.readouterr().out
     record = Run(tmp_path / "latest").read_record()
     assert record.no_room
-    assert f"no room for {', '.join(record.no_room)} in a run of 6 s" in out
+    assert f"a run of 6 s is too short to inject {', '.join(record.no_room)}" in out
     assert f"faults {','.join(record.faults)}" in out
 
 

@@ -165,7 +165,7 @@ def test_server_options_are_passed_through_and_recorded(
     options = {"min-replicas-to-write": "5"}
     results, folder = run(nothing_left, workload="register", time_limit_s=1, options=options)
     assert results.valid == "unknown"
-    assert "no write succeeded" in results.claims["coverage"].why
+    assert "no write operation succeeded" in results.claims["coverage"].why
     assert json.loads(folder.test.read_text())["target"]["options"] == options
     history, _ = read_history(folder.history)
     refused = [op for op in history if op.f == "write" and op.type != "invoke"]

@@ -102,7 +102,7 @@ def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
     right = judged(tmp_path, **given)
     assert right.results.valid is True, right.results.why
     began, _ = right.recorded.events.faults()[0]
-    assert "after the other direction was cut for" in str(did("partition-turn", began.what.did))
+    assert "after the other direction was blocked for" in str(did("partition-turn", began.what.did))
 
     extend, delays_ns = Lease._extend, []
 

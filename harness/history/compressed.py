@@ -53,7 +53,7 @@ def _frames(path: Path) -> bytes:
         frame = zstandard.ZstdDecompressor().decompressobj()
         parts.append(frame.decompress(left))
         if not frame.eof:
-            raise EOFError("the file is cut off")
+            raise EOFError("the file is truncated")
         left = frame.unused_data
     return b"".join(parts)
 
@@ -64,9 +64,9 @@ def content(path: Path) -> bytes:
         with opened(path) as file:
             return file.read()
     except OSError as e:
-        raise HistoryError(f"can't read {path}: {e.strerror or e}") from e
+        raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
     except DAMAGED as e:
-        raise HistoryError(f"can't read {path}: {e}") from e
+        raise HistoryError(f"cannot read {path}: {e}") from e
 
 
 def plain_name(path: Path) -> Path:

@@ -44,15 +44,15 @@ class HistoryWriter:
         try:
             self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND, 0o644)
         except OSError as e:
-            raise HistoryError(f"can't create {path}: {e.strerror}") from e
+            raise HistoryError(f"cannot create {path}: {e.strerror}") from e
 
     def append(self, op: Op, longest: int = LINE_BYTES_MAX) -> None:
         """Append an operation. It is written by the next `flush`, or past 64 KiB at once."""
         line = encode(op)
         if len(line) >= longest:
             raise HistoryError(
-                f"operation {op.index} ({op.f}) takes {len(line)} bytes, "
-                f"more than the {longest} of a line"
+                f"operation {op.index} ({op.f}) takes {len(line)} bytes, but a line of the "
+                f"history is limited to {longest} bytes"
             )
         self._pending += line
         self._pending += b"\n"
@@ -65,7 +65,7 @@ class HistoryWriter:
             try:
                 written = os.write(self._fd, self._pending)
             except OSError as e:
-                raise HistoryError(f"can't write {self.path}: {e.strerror}") from e
+                raise HistoryError(f"cannot write {self.path}: {e.strerror}") from e
             del self._pending[:written]
 
     def close(self) -> None:
@@ -109,13 +109,15 @@ def read_history(
                     history.append(decode(line))
                 except (msgspec.MsgspecError, UnicodeDecodeError) as e:
                     if not line.endswith(b"\n"):
-                        warnings.append(f"{path}:{number}: the last line is torn and was dropped")
+                        warnings.append(
+                            f"{path}:{number}: the last line is incomplete and was ignored"
+                        )
                         break
                     raise HistoryError(f"{path}:{number}: not an operation: {e}") from e
     except OSError as e:
-        raise HistoryError(f"can't read {path}: {e.strerror or e}") from e
+        raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
     except DAMAGED as e:
-        raise HistoryError(f"can't read {path}: {e}") from e
+        raise HistoryError(f"cannot read {path}: {e}") from e
     _check_order(path, history)
     upgrade_events(history)
     return history, warnings

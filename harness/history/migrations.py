@@ -86,7 +86,7 @@ def upgraded(data: Data, path: Path, history: Callable[[], History]) -> Data:
     `history`: reads the run's. Raises `UsageError`, also for a later format."""
     found = data.get("format", 1)
     if type(found) is not int or found < 1:
-        raise UsageError(f"{path} does not describe a run: {found!r} is not a format")
+        raise UsageError(f"{path} does not describe a run: {found!r} is not a format number")
     check_known(path, found, FORMAT, ", or judge the history alone, with --model")
     try:
         for number in range(found, FORMAT):

@@ -22,7 +22,7 @@ from harness.history.events import (
     SlotsRepaired,
     SlotsSeen,
 )
-from harness.history.sentences import counted, lasting, listed
+from harness.history.sentences import counted, lasting, listed, replicas_match
 
 
 def told(event: Event[Noted]) -> str:
@@ -36,24 +36,24 @@ def told(event: Event[Noted]) -> str:
 def _settled(what: Settled, error: str | None) -> str:
     after = lasting(what.ms if what.ms is not None else what.waited_ms)
     if error is not None:
-        return f"after {after} the database still did not serve: {error}"
-    return f"the database served again, {after} after all faults were over"
+        return f"the database had not recovered {after} after all faults were healed: {error}"
+    return f"the database recovered {after} after all faults were healed"
 
 
 def _of_the_run(what: Noted) -> str:
     match what:
         case Healed():
-            return "all faults were over"
+            return "all faults were healed"
         case FinalBegan():
-            return "the last reads began"
+            return "the final reads began"
         case Ended():
             return "the run ended"
         case Doubt():
             return what.what
         case BugHit():
-            return f"the bug {what.bug} had an effect {counted(what.hits, 'time')}"
+            return f"the deliberate bug {what.bug} was triggered {counted(what.hits, 'time')}"
         case ApplicationEnded():
-            how = "had not ended" if what.code is None else f"ended with exit code {what.code}"
+            how = "was still running" if what.code is None else f"exited with code {what.code}"
             return f"the application {how} after {lasting(what.seconds * 1000)}"
         case _:
             return ""
@@ -68,11 +68,14 @@ def _of_processes(what: Noted) -> str:
         case Alarm():
             return f"{what.process} {what.what}"
         case Evicted():
-            return f"{what.node} evicted {counted(what.keys, 'key')}, as its memory was full"
+            return f"{what.node} evicted {counted(what.keys, 'key')} because its memory was full"
         case SlotsSeen():
-            return f"{counted(len(what.owners), 'node')} said who owns which slots"
+            return f"{counted(len(what.owners), 'node')} reported the owners of the hash slots"
         case SlotsRepaired():
-            return f"an operator gave {counted(what.slots, 'slot')} to {what.node}"
+            return (
+                f"the harness, acting as an operator, assigned {counted(what.slots, 'slot')} to "
+                f"{what.node}"
+            )
         case _:
             return ""
 
@@ -80,22 +83,24 @@ def _of_processes(what: Noted) -> str:
 def _of_data(what: Noted) -> str:
     match what:
         case Compared(count=0, error=None, replicas=[_, *_]):
-            hold = "holds" if len(what.replicas) == 1 else "hold"
-            keys = counted(what.held, "key") if what.held else "no key"
-            return f"{listed(what.replicas)} {hold} what {what.primary} holds: {keys}"
+            return f"{replicas_match(what.replicas)} {what.primary} on {counted(what.held, 'key')}"
         case Compared(count=0):
-            return f"the nodes were not compared{f': {what.error}' if what.error else ''}"
+            return (
+                "replicas were not compared with the "
+                f"primary{f': {what.error}' if what.error else ''}"
+            )
         case Compared():
-            return f"{counted(what.count, 'copy').replace('copys', 'copies')} of keys differ"
+            return f"found {counted(what.count, 'difference')} between replicas and the primary"
         case Digests():
             unlike = [name for name, digest in what.nodes.items() if digest != what.replay]
             nodes = listed(unlike or [*what.nodes])
-            hold = "holds" if len(unlike or what.nodes) == 1 else "hold"
-            return f"{nodes} {hold} {'other data than' if unlike else 'the data of'} the log"
+            has = "has" if len(unlike or what.nodes) == 1 else "have"
+            data = "data that differs from" if unlike else "the same data as"
+            return f"{nodes} {has} {data} a replay of the transaction log"
         case TrafficSeen():
             return (
-                f"{counted(what.commands, 'command')} of {counted(what.connections, 'connection')} "
-                "had been recorded"
+                f"recorded {counted(what.commands, 'command')} on "
+                f"{counted(what.connections, 'connection')}"
             )
         case OthersSeen(written={}, untold=None):
             return "no other program wrote to the servers"

@@ -116,8 +116,9 @@ class History(list[Op]):
             if op.type == "invoke":
                 if op.process in open_by_process:
                     raise HistoryError(
-                        f"operation {op.index}: process {op.process} invokes while its operation "
-                        f"{open_by_process[op.process].invoke.index} is still open"
+                        f"operation {op.index}: process {op.process} invokes a new operation "
+                        f"while its operation {open_by_process[op.process].invoke.index} is still "
+                        "in flight"
                     )
                 pair = Pair(op)
                 pairs.append(pair)
@@ -126,6 +127,7 @@ class History(list[Op]):
                 open_by_process.pop(op.process).done = op
             else:
                 raise HistoryError(
-                    f"operation {op.index}: process {op.process} completes what it has not invoked"
+                    f"operation {op.index}: process {op.process} completes an operation that it "
+                    "never invoked"
                 )
         return pairs

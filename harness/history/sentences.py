@@ -39,11 +39,11 @@ def did(fault: str, details: Mapping[str, Any]) -> Told:
     for kind in (_Commanded,) if known is None else (known,):
         with contextlib.suppress(msgspec.ValidationError):  # of a user's fault, or of an old run
             return msgspec.convert(details, kind).told()
-    return Told(f"{fault} began", described(details))
+    return Told(f"the fault {fault} began", described(details))
 
 
 def measured(details: Mapping[str, Any]) -> str:
-    """Return what was measured of a fault: `it held back 283 kB`."""
+    """Return what was measured of a fault: `it blocked 283 kB of traffic`."""
     known = [_MEASURED[name](value) for name, value in details.items() if name in _MEASURED]
     others = {name: value for name, value in details.items() if name not in (*_MEASURED, *_SAID)}
     return ", ".join(each for each in (*known, described(others)) if each)
@@ -88,6 +88,11 @@ def were(names: Sequence[str]) -> str:
     return f"{listed(names)} {'were' if names[1:] else 'was'}"
 
 
+def replicas_match(names: Sequence[str]) -> str:
+    """Return `replicas n1 and n3 match`, the start of a sentence."""
+    return f"replicas {listed(names)} match" if names[1:] else f"replica {listed(names)} matches"
+
+
 def cut_off(grudge: Mapping[str, Sequence[str]]) -> str:
     """Return which processes a partition parts. `grudge`: from whom each receives nothing."""
     groups: dict[tuple[str, ...], list[str]] = {}
@@ -101,11 +106,11 @@ def cut_off(grudge: Mapping[str, Sequence[str]]) -> str:
         if len(sinks) > NAMES_MAX and {*sources, *sinks} >= grudge.keys():
             other = "all others"
         if flows.get(sinks) != sources:
-            told.append(f"nothing from {one} reached {other}")
+            told.append(f"traffic from {one} to {other} was blocked")
         elif (len(sources), sources) < (len(sinks), sinks):
             are = "were" if sources[1:] or _CLIENTS.fullmatch(sources[0]) else "was"
-            told.append(f"{one} {are} cut off from {other}")
-    return "; ".join(told) or "no link was cut"
+            told.append(f"{one} {are} partitioned from {other}")
+    return "; ".join(told) or "no link was blocked"
 
 
 def _processes(names: Sequence[str]) -> str:
@@ -138,19 +143,19 @@ class _Restarted(_Victim):
 
 class _Paused(_Victim):
     def told(self) -> Told:
-        return Told(f"{self.who} was stopped")
+        return Told(f"{self.who} was paused")
 
 
 class _Disconnected(_Victim):
     def told(self) -> Told:
-        return Told(f"{self.who} lost its network")
+        return Told(f"{self.who} was disconnected from the network")
 
 
 class _KilledBehind(_Victim):
     paused: list[str] = []
 
     def told(self) -> Told:
-        return Told(f"{self.who} was killed", f"while {were(self.paused)} stopped")
+        return Told(f"{self.who} was killed", f"while {were(self.paused)} paused")
 
 
 class _PowerLost(msgspec.Struct):
@@ -169,9 +174,13 @@ class _Leases(msgspec.Struct):
     pauses: list[_Pause]
 
     def told(self) -> Told:
-        nodes = listed([*dict.fromkeys(each.node for each in self.pauses)])
+        nodes = (
+            were([*dict.fromkeys(each.node for each in self.pauses)])
+            if self.pauses
+            else "no node was"
+        )
         times = listed([lasting(each.ms) for each in self.pauses])
-        return Told(f"{nodes} stopped {counted(len(self.pauses), 'time')}", f"for {times}")
+        return Told(f"{nodes} paused {counted(len(self.pauses), 'time')}", f"for {times}")
 
 
 class _Promoted(msgspec.Struct):
@@ -184,10 +193,10 @@ class _Promoted(msgspec.Struct):
     def told(self) -> Told:
         if self.new is None:
             return Told("no node was promoted")
-        detail = f"cut off from {self.old or 'the primary'}" if self.separated else ""
+        detail = f"while partitioned from {self.old or 'the primary'}" if self.separated else ""
         if self.old_offset is not None and self.new_offset is not None:
             behind = self.old_offset - self.new_offset
-            detail = f"{size(behind)} behind" if behind > 0 else "with all that was written"
+            detail = f"{size(behind)} behind the old primary" if behind > 0 else "fully caught up"
         return Told(f"{self.new} was promoted", detail)
 
 
@@ -197,7 +206,7 @@ class _HandedOver(msgspec.Struct):
     asked_for: str | None = None
 
     def told(self) -> Told:
-        whom = f"{self.old} was told to hand over" if self.old else "the servers were told to"
+        whom = f"a planned failover{f' from {self.old}' if self.old else ''} was requested"
         return Told(whom, f"to {self.asked_for} ({self.how})" if self.asked_for else self.how)
 
 
@@ -208,7 +217,7 @@ class _Cut(msgspec.Struct):
 
     def told(self) -> Told:
         if self.deaf_ms is not None:
-            before = f"after the other direction was cut for {lasting(self.deaf_ms)}"
+            before = f"after the other direction was blocked for {lasting(self.deaf_ms)}"
             return Told(cut_off(self.grudge), before)
         return Told(
             cut_off(self.grudge), "" if self.node is None else f"and {self.node} was killed"
@@ -223,7 +232,7 @@ class _Slowed(msgspec.Struct):
 
     def told(self) -> Told:
         only = f"only {self.only}" if self.only else ""
-        return Told(f"{_links(self.node, self.way)} were slower by {lasting(self.delay_ms)}", only)
+        return Told(f"{_links(self.node, self.way)} were delayed by {lasting(self.delay_ms)}", only)
 
 
 class _Lossy(msgspec.Struct):
@@ -232,13 +241,13 @@ class _Lossy(msgspec.Struct):
     way: str = "both"
 
     def told(self) -> Told:
-        return Told(f"{_links(self.node, self.way)} lost {self.percent:g} % of their segments")
+        return Told(f"{_links(self.node, self.way)} lost {self.percent:g} % of their TCP segments")
 
 
 class _Garbled(_Lossy):
     def told(self) -> Told:
         links = _links(self.node, self.way)
-        return Told(f"{links} repeated or reordered {self.percent:g} % of their packets")
+        return Told(f"{links} duplicated or reordered {self.percent:g} % of their packets")
 
 
 class _Throttled(msgspec.Struct):
@@ -247,14 +256,14 @@ class _Throttled(msgspec.Struct):
     way: str = "both"
 
     def told(self) -> Told:
-        return Told(f"{_links(self.node, self.way)} carried {self.kb_per_s:g} kB a second")
+        return Told(f"{_links(self.node, self.way)} were throttled to {self.kb_per_s:g} kB/s")
 
 
 class _Silent(msgspec.Struct):
     node: str
 
     def told(self) -> Told:
-        return Told(f"the connections of {self.node} fell silent")
+        return Told(f"the connections of {self.node} became half-open")
 
 
 def _links(node: str, way: str) -> str:
@@ -292,7 +301,7 @@ class _SlowDisks(msgspec.Struct):
     fsync_ms: float
 
     def told(self) -> Told:
-        return Told(f"every sync of a disk took {lasting(self.fsync_ms)}")
+        return Told(f"every disk sync took {lasting(self.fsync_ms)}")
 
 
 class _Stalled(msgspec.Struct):
@@ -300,7 +309,7 @@ class _Stalled(msgspec.Struct):
     sync_ms: float
 
     def told(self) -> Told:
-        return Told(f"the disk of {self.node} took {lasting(self.sync_ms)} for a sync")
+        return Told(f"a disk sync on {self.node} stalled for {lasting(self.sync_ms)}")
 
 
 class _Failed(msgspec.Struct):
@@ -317,7 +326,7 @@ class _Frozen(msgspec.Struct):
     clock_ms: float
 
     def told(self) -> Told:
-        return Told(f"{self.node} stood still with its clocks for {lasting(-self.clock_ms)}")
+        return Told(f"{self.node} was frozen, including its clocks, for {lasting(-self.clock_ms)}")
 
 
 class _Rewrote(msgspec.Struct):
@@ -329,7 +338,7 @@ class _Rewrote(msgspec.Struct):
 
 class _Resynced(_Rewrote):
     def told(self) -> Told:
-        return Told(f"the replicas of {self.node} synchronized anew")
+        return Told(f"the replicas of {self.node} were forced to resynchronize")
 
 
 class _ReplicaMoved(msgspec.Struct):
@@ -338,7 +347,7 @@ class _ReplicaMoved(msgspec.Struct):
     other: str = msgspec.field(name="for")
 
     def told(self) -> Told:
-        return Told(f"{self.node} moved from {self.left} to {self.other}")
+        return Told(f"replica {self.node} moved from {self.left} to {self.other}")
 
 
 class _Ambush(msgspec.Struct):
@@ -348,15 +357,15 @@ class _Ambush(msgspec.Struct):
 
     def told(self) -> Told:
         if self.node is None:
-            return Told("an ambush waited")
-        return Told(f"{_links(self.node, self.way)} were cut", f"just as {self.point}")
+            return Told("a partition was set to start at a failpoint")
+        return Told(f"{_links(self.node, self.way)} were blocked", f"just as {self.point}")
 
 
 class _Wiped(msgspec.Struct):
     process: str
 
     def told(self) -> Told:
-        return Told(f"{self.process} was killed", "and its disk erased")
+        return Told(f"{self.process} was killed", "and its disk was erased")
 
 
 class _WipedBehind(msgspec.Struct):
@@ -365,7 +374,7 @@ class _WipedBehind(msgspec.Struct):
     cut_off: str
 
     def told(self) -> Told:
-        others = f"while {self.behind} was behind, and {self.cut_off} was cut off"
+        others = f"while {self.behind} was lagging and {self.cut_off} was partitioned"
         return Told(f"{self.process} restarted with an empty disk", others)
 
 
@@ -373,7 +382,7 @@ class _DamagedBehind(_WipedBehind):
     file: str
 
     def told(self) -> Told:
-        others = f"while {self.behind} was behind, and {self.cut_off} was cut off"
+        others = f"while {self.behind} was lagging and {self.cut_off} was partitioned"
         return Told(f"{self.process} restarted with a flipped bit in its file {self.file}", others)
 
 
@@ -382,7 +391,7 @@ class _Damaged(msgspec.Struct):
     file: str
 
     def told(self) -> Told:
-        return Told(f"{self.process} was killed", f"and a bit of its file {self.file} flipped")
+        return Told(f"{self.process} was killed", f"and a bit was flipped in its file {self.file}")
 
 
 class _DamagedSnapshot(msgspec.Struct):
@@ -390,21 +399,23 @@ class _DamagedSnapshot(msgspec.Struct):
     node: str
 
     def told(self) -> Told:
-        return Told("a bit of a snapshot flipped", f"{self.file}, and {self.node} restarted")
+        return Told(
+            "a bit was flipped in a snapshot", f"{self.file}, and {self.node} was restarted"
+        )
 
 
 class _Upgraded(msgspec.Struct):
     processes: list[str]
 
     def told(self) -> Told:
-        return Told(f"{were(self.processes)} restarted with the next version")
+        return Told(f"{were(self.processes)} upgraded to the next version")
 
 
 class _HeldBack(msgspec.Struct):
     node: str
 
     def told(self) -> Told:
-        return Told(f"{self.node} held back all writes")
+        return Told(f"{self.node} paused all client writes")
 
 
 class _Slept(msgspec.Struct):
@@ -412,7 +423,7 @@ class _Slept(msgspec.Struct):
     ms: float
 
     def told(self) -> Told:
-        return Told(f"{self.node} did nothing for {lasting(self.ms)}")
+        return Told(f"{self.node} was blocked by DEBUG SLEEP for {lasting(self.ms)}")
 
 
 class _Set(msgspec.Struct):
@@ -433,7 +444,7 @@ class _Moved(msgspec.Struct):
 
     @property
     def slots(self) -> str:
-        return f"slots {self.first} to {self.last} moved from {self.source} to {self.target}"
+        return f"slots {self.first} to {self.last} migrated from {self.source} to {self.target}"
 
     def told(self) -> Told:
         return Told(self.slots)
@@ -454,7 +465,8 @@ class _Left(msgspec.Struct):
 
     def told(self) -> Told:
         return Told(
-            f"{self.node} left {self.left}", f"and founded {self.founded}" if self.founded else ""
+            f"{self.node} left {self.left}",
+            f"and formed the new shard {self.founded}" if self.founded else "",
         )
 
 
@@ -463,7 +475,9 @@ class _Commanded(msgspec.Struct):
     said: str = ""
 
     def told(self) -> Told:
-        return Told(f"“{self.command}” ran", f"and said {self.said}" if self.said else "")
+        return Told(
+            f"the command “{self.command}” ran", f"and printed {self.said}" if self.said else ""
+        )
 
 
 _DID: Final[Mapping[str, type[Did]]] = {
@@ -490,7 +504,11 @@ _DID: Final[Mapping[str, type[Did]]] = {
 def _ended(code: int | None) -> str:
     if code is None:
         return ""
-    return f"it had ended by signal {-code}" if code < 0 else f"it had ended with exit code {code}"
+    return (
+        f"the process died of signal {-code}"
+        if code < 0
+        else f"the process exited with code {code}"
+    )
 
 
 def _ahead(ms: float) -> str:
@@ -499,36 +517,42 @@ def _ahead(ms: float) -> str:
 
 _SAID: Final = ("node", "nodes", "process", "by_link")  # by the sentence on what the fault did
 _MEASURED: Final[Mapping[str, Callable[[Any], str]]] = {
-    "bytes_held": lambda count: f"it held back {size(count) if count else 'nothing'}",
-    "delayed_bytes": lambda count: f"it delayed {size(count) if count else 'nothing'}",
-    "lost_segments": lambda count: f"{counted(count, 'segment')} lost",
+    "bytes_held": lambda count: f"it blocked {f'{size(count)} of' if count else 'no'} traffic",
+    "delayed_bytes": lambda count: f"it delayed {f'{size(count)} of' if count else 'no'} traffic",
+    "lost_segments": lambda count: f"it dropped {counted(count, 'TCP segment')}",
     "ahead_ms": _ahead,
-    "monotonic_clock": lambda clock: f"only its wall clock was affected, as it reads {clock}",
+    "monotonic_clock": lambda clock: (
+        f"only the wall clock was affected, because the server's monotonic clock is {clock}"
+    ),
     "bypassed": lambda reasons: f"unsynced writes were kept ({'; '.join(reasons)})",
-    "struck": lambda it: "" if it else "it struck nobody",
+    "struck": lambda it: "" if it else "no node reached the failpoint",
     "exit_code": _ended,
     "outlived": lambda why: f"but {why}",
     "replied": lambda nodes: f"{listed(nodes)} replied during the pause",
-    "away_ms": lambda ms: f"it was away for {lasting(ms)}",
-    "syncs": lambda count: f"{counted(count, 'sync')} took so long",
-    "lost_bytes": lambda count: f"{size(count) if count else 'no byte'} lost that was not synced",
-    "lost_names": lambda count: f"{counted(count, 'change')} of names lost" if count else "",
-    "failed_calls": lambda count: f"{counted(count, 'call')} failed",
-    "gave_up": lambda did: "the process ended" if did else "",
+    "away_ms": lambda ms: f"the node was down for {lasting(ms)}",
+    "syncs": lambda count: f"it delayed {counted(count, 'disk sync')}",
+    "lost_bytes": lambda count: (
+        f"it discarded {f'{size(count)} of' if count else 'no'} unsynced data"
+    ),
+    "lost_names": lambda count: (
+        f"it undid {counted(count, 'unsynced directory change')}" if count else ""
+    ),
+    "failed_calls": lambda count: f"{counted(count, 'disk operation')} failed",
+    "gave_up": lambda did: "the process exited" if did else "",
     "full_syncs": lambda count: f"{counted(count, 'full synchronization')} began",
-    "readmitted_ms": lambda ms: f"it voted again after {lasting(ms)}",
-    "noticed": lambda was: f"the damage was {'noticed' if was else 'not noticed'}",
-    "connections": lambda count: f"{counted(count, 'connection')} reset",
+    "readmitted_ms": lambda ms: f"the process rejoined the quorum after {lasting(ms)}",
+    "noticed": lambda was: f"the corruption was {'detected' if was else 'not detected'}",
+    "connections": lambda count: f"it reset {counted(count, 'connection')}",
     "new": lambda node: (
         f"{node} became the primary" if node else "no other node became the primary"
     ),
-    "repointed": lambda nodes: f"{listed(nodes)} followed" if nodes else "",
+    "repointed": lambda nodes: f"{listed(nodes)} switched to the new primary" if nodes else "",
     "took_ms": lambda ms: f"it took {lasting(ms)}",
-    "was": lambda value: f"it was {value} until then",
-    "moves": lambda count: counted(count, "move"),
-    "taken_back": lambda count: f"{count} of them taken back" if count else "",
-    "goes_on": lambda _: "the last one went on",
-    "joined": lambda shard: f"it joined {shard} again",
-    "version": lambda version: f"now {version}",
-    "probe": lambda said: f"probe {said}" if said else "its probe succeeded",
+    "was": lambda value: f"the value until then was {value}",
+    "moves": lambda count: counted(count, "slot migration"),
+    "taken_back": lambda count: f"{count} of them rolled back" if count else "",
+    "goes_on": lambda _: "the last migration was still in progress",
+    "joined": lambda shard: f"the node rejoined {shard}",
+    "version": lambda version: f"the version is now {version}",
+    "probe": lambda said: f"the probe {said}" if said else "the probe succeeded",
 }

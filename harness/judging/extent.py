@@ -9,7 +9,7 @@ from harness.history.record import Results, Verdict
 from harness.violations import RANKS, TYPES, ViolationType, type_of
 
 MOST: Final = 3  # sentences
-UNCOUNTED: Final = "How many answers are wrong is not counted"
+UNCOUNTED: Final = "The failed check does not count how many replies are wrong"
 OF_DRIVERS: Final = frozenset({"driver", "callers"})  # claims about what is between them
 KINDS: Final = 2  # of violations that are counted
 
@@ -44,13 +44,15 @@ def _told(results: Results) -> Iterator[_Count]:
         yield _Count(_capital(loss.why), of_losses=True)
     broken = _broken(results)
     if broken.keys() <= OF_DRIVERS:
-        yield _Count("The driver broke a promise; the database kept its own")
+        yield _Count(
+            "The client library violated a guarantee; no violation was found in the database"
+        )
     for claim in sorted(broken.values(), key=_worst):
         if not lost or "lost" not in claim.evidence:  # else it counts the same
             yield from _counted(claim)
     waited = results.claims.get("waited")
     if waited is not None and waited.valid is True:
-        yield _Count(f"Yet WAIT kept its promise: {waited.why}")
+        yield _Count(f"The guarantee of WAIT held: {waited.why}")
 
 
 def _worst(claim: Verdict) -> int:
@@ -72,14 +74,14 @@ def _away(results: Results) -> Iterator[str]:
     if away is not None and away.evidence.get("windows"):
         windows = away.evidence["windows"]
         longest = max(each["to"] - each["from"] for each in windows) / 1e9
-        yield f"For up to {longest:.1f} s nothing succeeded"
+        yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
 
 
 def _counted(claim: Verdict) -> Iterator[_Count]:
     evidence = claim.evidence
     if evidence.get("lost") and evidence.get("acknowledged"):
         lost, total = evidence["lost"], evidence["acknowledged"]
-        yield _Count(f"{lost} of {total} acknowledged writes are lost", of_losses=True)
+        yield _Count(f"{lost:,} of {total:,} acknowledged writes are lost", of_losses=True)
         return
     if evidence.get("terms"):
         lost = sum(term["writes"] for term in evidence["terms"])
@@ -87,7 +89,10 @@ def _counted(claim: Verdict) -> Iterator[_Count]:
         return
     if evidence.get("missing"):  # of counters
         least, total = evidence["missing"], evidence["acknowledged"]
-        yield _Count(f"The last sums lack at least {least} of the {total} that were acknowledged")
+        yield _Count(
+            f"Acknowledged increments total {total:,}, but the final counter values are at least "
+            f"{least:,} too low"
+        )
     found = sorted(_by_type(claim), key=lambda its: (RANKS.index(its[0].rank), -its[1]))
     for type, count in found[:KINDS]:
         yield _Count(type.counted(count), of_losses=type.rank == "lost")
@@ -96,7 +101,7 @@ def _counted(claim: Verdict) -> Iterator[_Count]:
         yield _Count(f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong")
     if evidence.get("invalid_keys") and evidence.get("keys", 0) > 1:
         wrong, keys = evidence["invalid_keys"], evidence["keys"]
-        yield _Count(f"{wrong} of {keys} keys have answers that contradict each other")
+        yield _Count(f"Replies contradict each other on {wrong:,} of {keys:,} keys")
 
 
 def _capital(sentence: str) -> str:

@@ -85,16 +85,17 @@ class Outcome:
     def notes(self) -> list[str]:
         """What to tell of known failures, a sentence each."""
         notes = [
-            f"{claim} is known to fail" + (f": {known.why}" if known.why else "")
+            f"the check {claim} failed, which the baseline allows"
+            + (f": {known.why}" if known.why else "")
             for claim, known in self.known.items()
         ]
         notes += [
-            f"{known.claim} is known to fail, but held: if it always does, take it out of the "
-            "baseline"
+            f"the check {known.claim} passed, although the baseline lists it as a known failure: "
+            "if it always passes, remove it from the baseline"
             for known in self.mended
         ]
         return notes + [
-            f"the baseline names {k.claim}, which is no claim here" for k in self.absent
+            f"the baseline lists {k.claim}, but this run has no such check" for k in self.absent
         ]
 
 

@@ -12,9 +12,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.record import Results, Verdict
+from harness.history.record import Results, Scope, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
+from harness.history.wording import named
 from harness.judging.causes import cause
 from harness.judging.moment import ends, lost
 from harness.judging.violations import Violation, violations, with_diagnoses
@@ -22,7 +23,7 @@ from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
 
 LONGEST: Final = 200
-OPEN: Final = "Nothing is proven"
+OPEN: Final = "Inconclusive"
 KINDS_MAX: Final = 3  # of faults that are named
 NEAR_NS: Final = 250_000_000  # between a fault and the outage that is told as coming after it
 _ENDS: Final = re.compile(r"[;:,] ")
@@ -50,18 +51,31 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
 
 def _of_run(results: Results, first: str, claims: dict[str, Verdict]) -> str:
     if results.valid is False:
-        allowed = f"{first}; the settings may explain that"
+        allowed = f"{first}; the persistence settings may explain this"
         return allowed if results.by_settings and len(allowed) < LONGEST else first
     if results.valid == UNKNOWN:
         open_ones = (each.headline for each in claims.values() if each.headline)
         return next(open_ones, OPEN)
-    acted = {} if results.tested is None else results.tested.faults
-    count = sum(each.effective for each in acted.values())
-    if not count:
-        return "Valid, without any fault"
-    named = listed([name for name, each in acted.items() if each.effective], KINDS_MAX)
-    told = f"Valid, in spite of {counted(count, 'fault')}"
-    return _fitting([f"{told}: {named}", told])
+    return _of_valid_run(results.tested)
+
+
+def _of_valid_run(tested: Scope | None) -> str:
+    """Return `No violations in 14,587 operations under 8 network partitions`."""
+    if tested is None:
+        return "No violations found"
+    clean = f"No violations in {counted(sum(tested.operations.values()), 'operation')}"
+    kinds = [name for name, each in tested.faults.items() if each.effective]
+    if not kinds:
+        injected = any(each.injected for each in tested.faults.values())
+        return f"{clean}; no fault {'had an effect' if injected else 'was injected'}"
+    noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
+    clean += f" under {counted(sum(each.effective for each in tested.faults.values()), noun)}"
+    names = listed([named(kind, tested) for kind in kinds], KINDS_MAX)
+    return clean if names == "partition" else _fitting([f"{clean}: {names}", clean])
+
+
+def _is_partition(fault: str) -> bool:
+    return fault == "partition" or fault.startswith("partition-")
 
 
 def of_violation(violation: Violation, recorded: Recorded) -> str:
@@ -96,11 +110,11 @@ def _after(violation: Violation, recorded: Recorded) -> str:
 
 
 def _from_sentence(violation: Violation, after: str) -> str:
-    """Return `On key 4, an element was read that nobody had added: …`, for a type without a
+    """Return `On key 4, an element was read that was never added: …`, for a type without a
     heading. `after`: what happened meanwhile."""
     type = violation.type
     if not type.one:  # of a user's claim
-        broken = f"The claim {violation.claim} does not hold"
+        broken = f"The check {violation.claim} failed"
         return _fitting([f"{broken}: {violation.sentence}", broken])
     told = f"{'an' if type.one[0] in 'aeiou' else 'a'} {type.one}"
     rest = violation.sentence.removeprefix(f"{type.noun} {violation.key}: ")

@@ -45,7 +45,7 @@ from harness.history.events import (
 from harness.history.pauses import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import measured
+from harness.history.sentences import counted, listed, measured
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.titles import title
@@ -86,9 +86,13 @@ def judge(
     why = decisive[first] if valid is False else "; ".join(decisive.values())
     # What the workload claims is about its data; the other claims fail for other reasons.
     by_settings = valid is False and record.volatile is not None and first in {*own, "waited"}
-    why = f"its settings let killed nodes lose data: {why}" if by_settings else why
+    why = (
+        f"the target's settings allow data loss when a node is killed: {why}"
+        if by_settings
+        else why
+    )
     if spec.beyond_tolerance and valid is False:
-        why = f"beyond tolerance: {why}"
+        why = f"the faults may have exceeded the target's fault tolerance: {why}"
     hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     told = [*hardly_tested(found, record), *unaffected_clocks(recorded)]
     away = hardly_served(checked["availability"], faults=bool(record.faults))
@@ -114,9 +118,9 @@ def _promised(under: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
     """Yield what the target promises under the faults of a run that is not valid."""
     for kind, promise in under.items():
         if promise.binds and valid is False:
-            yield f"promised under {kind}: {promise.says}"
+            yield f"the target's guarantee under {kind} faults is: {promise.says}"
         elif not promise.binds and valid is not True:
-            yield f"nothing is promised under {kind}: {promise.says}"
+            yield f"the target guarantees nothing under {kind} faults: {promise.says}"
 
 
 def _checkers(
@@ -170,33 +174,42 @@ def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[
     spec = record.spec
     gone = [node for event in recorded.events.of(Compared) for node in event.what.gone]
     if gone:
-        are = "were replaced as primaries and are" if gone[1:] else "was replaced as primary and is"
-        yield f"decided without {', '.join(gone)}, which {are} gone"
+        were = "they were" if gone[1:] else "it was"
+        yield (
+            f"the verdict does not cover {listed(gone)}: {were} replaced as primary and could not "
+            "be reached afterwards"
+        )
     for began, ended in recorded.events.faults():
         if ended is not None and (replied := ended.what.effect.get(REPLIED)):
             yield (
-                f"the {began.what.fault} at {began.time / 1e9:.1f} s had no effect: "
+                f"the {began.what.fault} fault at {began.time / 1e9:.1f} s had no effect: "
                 f"{measured({REPLIED: replied})}"
             )
     if spec.clients == "stubborn":
-        yield "half of the clients stayed with a primary until it failed: --clients stubborn"
+        yield (
+            "half of the clients ignored failovers and kept using their primary until it returned "
+            "an error or timed out (--clients stubborn)"
+        )
     drawn = spec.world is not None and "rate" in spec.world.drawn
     if spec.rate not in (0, Spec().rate) and not drawn:  # the workload may want fewer than usual
         slower = unsent(recorded, spec.rate)
         if slower is not None:
             yield slower
     if spec.bug is not None:
-        times = "an unknown number of" if hits is None else hits
-        yield f"the bug {spec.bug} was planted on purpose (--bug), and had an effect {times} times"
+        times = "an unknown number of times" if hits is None else counted(hits, "time")
+        yield f"the bug {spec.bug} was enabled deliberately with --bug and was triggered {times}"
     if record.no_room:
         yield (
-            f"no room for {', '.join(record.no_room)} in a run of {spec.time_limit_s:g} s: give "
-            "more --time-limit, or less --interval"
+            f"a run of {spec.time_limit_s:g} s is too short to inject "
+            f"{', '.join(record.no_room)}: increase --time-limit or decrease --interval"
         )
     if record.volatile is not None:
         yield record.volatile
     if spec.beyond_tolerance:
-        yield "faults may have exceeded the tolerance that the target declares"
+        yield (
+            "the injected faults may have affected more nodes than the target is designed to "
+            "tolerate"
+        )
 
 
 def _of_concern(workload: Workload, recorded: Recorded, record: RunRecord) -> dict[str, Checker]:

@@ -35,8 +35,8 @@ def moment(results: Results, recorded: Recorded) -> Moment | None:
         return None
     if worst.id == "availability":
         return Moment(worst.start_ns, worst.end_ns, [
-            (worst.start_ns, "from now on nothing succeeded"),
-            (worst.end_ns, "an operation succeeded, or the faults were over"),
+            (worst.start_ns, "the outage began: no operation succeeded after this"),
+            (worst.end_ns, "the outage ended: an operation succeeded, or all faults were healed"),
         ])  # fmt: skip
     found = ends(worst, recorded)
     if found is None:
@@ -51,10 +51,10 @@ def moment(results: Results, recorded: Recorded) -> Moment | None:
     still, no_more = _seen(worst)
     if begin < gone.since:
         begin = gone.since
-        told.append((begin, f"another client: {still}"))
+        told.append((begin, f"another client saw that {still}"))
     if gone.until < min(end, (then.done or then.invoke).time):
         end = gone.until
-        told.append((end, f"another client: {no_more}"))
+        told.append((end, f"another client saw that {no_more}"))
     return Moment(begin, end, sorted(told), gone)
 
 
@@ -96,17 +96,15 @@ def _seen(violation: Violation) -> tuple[str, str]:
     """Return what a client saw before a violation happened, and afterwards."""
     value = "the value" if violation.value is None else brief(violation.value)
     if violation.id in _OF_REMOVALS:
-        return f"{value} was still removed", f"{value} was there again"
+        return f"{value} was still absent", f"{value} had reappeared"
     if violation.id in _OF_SUMS:
-        return "the sum was still as high", "the sum was lower"
-    return f"{value} was still there", f"{value} was gone"
+        return "the counter had not yet decreased", "the counter had decreased"
+    return f"{value} was still present", f"{value} was missing"
 
 
 def _reply(pair: Pair, did: Mapping[int, str]) -> tuple[int, str]:
     """Return when an operation was answered, or else invoked, and what it did."""
     end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
     node = brief(node_of(pair) or "the database")
-    return (
-        end.time,
-        f"{node} to {client_name(pair.invoke.process)}: {did.get(pair.invoke.index, '')}",
-    )
+    client = client_name(pair.invoke.process)
+    return end.time, f"{client} at {node}: {did.get(pair.invoke.index, '')}"

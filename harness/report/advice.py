@@ -25,29 +25,32 @@ class Advice(msgspec.Struct, kw_only=True):
 def advice(record: RunRecord, results: Results) -> list[Advice]:
     """Return what to do next, the most useful first."""
     simulated = record.environment.simulated
-    repeat = Advice(text="Repeat the run: the same seed gives the same faults.",
+    repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
                     command=record.command)  # fmt: skip
     if simulated:
-        repeat.text = "Repeat the run: the same seed and code give the same history, byte for byte."
+        repeat.text = "Repeat the run: the same seed and code produce an identical history."
     if results.valid is False:
         remedies = _outage(record) if _was_only_away(results) else _settings(record, results)
         settings = [*_without_the_bug(record), *remedies]
         smaller = [*_smaller(record)]
         found = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
-        found = [Advice(text="Give the run more time, or more clients: see the claims that are "
-                             "unknown, and what they lack."), repeat]  # fmt: skip
+        text = (
+            "Each check with an unknown verdict says what evidence it lacks. A longer run "
+            "(--time-limit) or more clients (--concurrency) often provide it."
+        )
+        found = [Advice(text=text), repeat]
     else:
         found = [*_another_seed(record), repeat]
     if simulated:
-        found.append(Advice(text="Compare a repetition with this run, and see the first "
-                                 "difference.", command="harness replay FOLDER"))  # fmt: skip
+        text = "Replay the simulation and show the first difference from this run, if any."
+        found.append(Advice(text=text, command="harness replay FOLDER"))
     return found
 
 
 def _without_the_bug(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
-        text = f"The bug {record.spec.bug} was planted on purpose. See the same run without it."
+        text = f"The bug {record.spec.bug} was enabled deliberately. Repeat the run without it."
         yield Advice(text=text, command=record.command.replace(f" --bug {record.spec.bug}", ""))
 
 
@@ -60,7 +63,9 @@ def _outage(record: RunRecord) -> Iterator[Advice]:
     """Yield what would make an outage shorter."""
     if record.sooner:
         yield Advice(text=record.sooner, command=_with_options(record, record.sooner))
-    yield Advice(text="See what the nodes logged meanwhile: choose the outage on the time axis.")
+    yield Advice(
+        text="To read the server logs from the outage, select it on the report's timeline."
+    )
 
 
 def _settings(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -101,18 +106,21 @@ def _with_options(record: RunRecord, sentence: str) -> str:
 def _smaller(record: RunRecord) -> Iterator[Advice]:
     """Yield how to get the same with less."""
     if record.environment.simulated:
-        text = "Find the smallest run that still fails: fewer faults, operations and clients."
+        text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")
     elif len(record.faults) > 1:
         for kind in record.faults:
-            yield Advice(text=f"Try {kind} alone.", command=_with_faults(record, kind))
+            yield Advice(
+                text=f"Repeat the run with only {kind} faults to isolate the cause.",
+                command=_with_faults(record, kind),
+            )
 
 
 def _another_seed(record: RunRecord) -> Iterator[Advice]:
     words = shlex.split(record.command)
     if "--seed" in words:
         words[words.index("--seed") + 1] = str(record.spec.seed + 1)
-        yield Advice(text="Try another seed, or all faults at once: --nemesis all.",
+        yield Advice(text="Try another seed, or add --nemesis all to inject every kind of fault.",
                      command=shlex.join(words))  # fmt: skip
 
 

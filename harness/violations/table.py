@@ -60,7 +60,7 @@ class ViolationType(str):
 
     def counted(self, count: int) -> str:
         """Return a number of violations in words: `2 acknowledged writes are lost`."""
-        return f"{count} {(self.one if count == 1 else '') or self.many}"
+        return f"{count:,} {(self.one if count == 1 else '') or self.many}"
 
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(encoding="utf-8"))

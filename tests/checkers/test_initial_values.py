@@ -92,7 +92,7 @@ def test_values_come_from_a_file_and_unused_keys_are_reported(
     [
         ("register", (0, "ok", "read", 1), LISTED, "requires a history with keys"),
         ("register", (0, "ok", "read", 1), "{1: 2}", "expected a JSON object"),
-        ("register", (0, "ok", "read", 1), "missing.json", "can't read missing.json"),
+        ("register", (0, "ok", "read", 1), "missing.json", "cannot read missing.json"),
         ("serializable", txn(0, ["append", 1, 2]), LISTED, "lists must start empty"),
         (
             "serializable",

@@ -145,7 +145,7 @@ def test_the_claim_and_the_verdict_name_a_partition_by_what_it_cut() -> None:
     results = judge(noted(OF_A_SET, *cut("partition", ["c1>n1"]), Ended()), given)
     assert "1 of 1 partition (clients only) faults" in results.claims["coverage"].why
     assert results.tested is not None
-    assert "traffic held back on 1 link of clients" in lines(results.tested)[1]
+    assert "faults blocked traffic on 1 client link" in lines(results.tested)[1]
 
 
 # --- failovers
@@ -219,9 +219,12 @@ def test_a_workload_without_any_effect_was_not_tested() -> None:
 
 def test_a_line_has_the_effects_of_few_commands_and_names_those_of_many_without_one() -> None:
     run = one_by_one(("write", "ok", ["k", 1], ["k", 1]))
-    assert "with an effect: 3 KEYS, 0 SCAN;" in lines(found(run, Acts({"KEYS": 3, "SCAN": 0})))[0]
+    assert (
+        "commands that took effect: 3 KEYS, 0 SCAN;"
+        in lines(found(run, Acts({"KEYS": 3, "SCAN": 0})))[0]
+    )
     many = {f"C{i}": i // 7 for i in range(20)}
-    assert "13 of 20 commands had an effect, not C0, C1, C2, C3, C4 …;" in lines(
+    assert "13 of 20 kinds of command took effect (not C0, C1, C2, C3, C4 …);" in lines(
         found(run, Acts(many))
     )[0]  # fmt: skip
 
@@ -234,7 +237,7 @@ def test_a_bound_of_loss_is_not_tested_by_failovers_without_writes_at_risk() -> 
     at_risk = replace(change, at_risk=1)
     assert not list(untested(replace(run, failovers=[change, at_risk]), bounded))
     assert not list(untested(replace(run, failovers=[change]), record()))
-    assert "1 failover with no acknowledged writes at risk" in lines(
+    assert "1 failover put no known acknowledged write at risk" in lines(
         replace(run, failovers=[change])
     )[-1]  # fmt: skip
 
@@ -269,7 +272,7 @@ def test_a_rate_that_was_never_reached_is_told() -> None:
     given = {rate: record(workload="register", rate=rate) for rate in (90, 5000, 500)}
     assert judge(run, given[90]).warnings == []
     (why,) = judge(run, given[5000]).warnings
-    assert "--rate 5000: the harness sent 100 operations a second at most" in why
+    assert "--rate 5000 was not reached: the harness sent at most 100 operations per second" in why
     assert judge(run, given[500]).warnings == []  # the usual rate, for which nobody asked
     held_up = [write("a", at, at + 1) for at in (*range(0, 1200, 10), *range(2000, 9000, 500))]
     assert judge(noted(overlapping(held_up), Ended()), given[90]).warnings == []
@@ -277,5 +280,5 @@ def test_a_rate_that_was_never_reached_is_told() -> None:
 
 def test_the_operations_are_told_in_a_line() -> None:
     some = Scope(operations={"read": 2, "write": 1}, nodes=Looked(), faults={})
-    assert lines(some)[0].startswith("2 read, 1 write")
+    assert lines(some)[0].startswith("successful operations: 2 read, 1 write")
     assert lines(replace(some, operations={}))[0].startswith("no operation succeeded")

@@ -66,7 +66,7 @@ ORDERED = [txn(0, ["append", "y", i]) for i in range(30)]
          r"\(event 4\) read 1 from x and 2 from y, but client 0 \(event 0\) set them to 1 and 1, "
          r"and client 1 \(event 2\) to 2 and 2;"),
         ("register", [(0, "read", 1), (1, "write", 1)],
-         "client 0 read 1 at event 0, before anybody wrote it: client 1 at event 2"),
+         "client 0 read 1 at event 0, before client 1 began to write it at event 2"),
         ("cas-register", [(0, "read", 7), (1, "cas", [7, 8], "info")],
          "client 0 read 7 at event 0, a value that was never written"),
         ("writes-follow-reads",

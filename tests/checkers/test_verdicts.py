@@ -81,8 +81,10 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
 @pytest.mark.parametrize(
     ("ops", "options", "reason"),
     [
-        (reads(2), {"minimum": {"read": 3}}, "only 2 read operations succeeded, 3 are needed"),
-        ([], {"minimum": {"read": 1}}, "no read succeeded"),
+        (reads(2), {"minimum": {"read": 3}}, (
+            "only 2 read operations succeeded (a verdict needs 3)"
+        )),
+        ([], {"minimum": {"read": 1}}, "no read operation succeeded"),
         (fault("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)"),
         ([], {"faults": ["pause"]}, "pause had no effect (0 injected)"),
         (  # why healing failed, not why another one was skipped
@@ -99,20 +101,20 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
         (reads(1), {"end": False}, "the run did not complete"),
         (
             [("invoke", NEMESIS, "settle"), ("info", NEMESIS, "settle", None, "n2 is not up")],
-            {}, "did not settle after healing: n2 is not up",
+            {}, "did not recover after the faults were healed: n2 is not up",
         ),
         (
             [("invoke", 0, "read"), ("ok", 0, "read", 1, None, "n2", "replica")],
-            {"minimum": {"read": 1}}, "no read succeeded",
+            {"minimum": {"read": 1}}, "no read operation succeeded",
         ),
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"), *reads(3)],
-            {"minimum": {"read": 1}}, "no read succeeded",
+            {"minimum": {"read": 1}}, "no read operation succeeded",
         ),
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"),
              ("invoke", 0, "read", ["k", None]), ("fail", 0, "read", ["k", None])],
-            {"final": True}, "1 keys were not read at the end",
+            {"final": True}, "the final reads missed 1 key",
         ),
         (
             [("invoke", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"}),
@@ -142,22 +144,25 @@ def test_an_unknown_run_names_its_most_frequent_error() -> None:
     for given in ({"minimum": {"read": 2}}, {"least_ok": 2}):
         why = coverage(*answered(*errors), **given).why
         assert why.startswith("only 1 ")
-        assert why.endswith(": 3 of 6 ended with: connect: port 1")
+        assert why.endswith(": 3 of 6 attempts ended with: connect: port 1")
     final = [
         ("invoke", NEMESIS, "final"),
         ("info", NEMESIS, "final"),
         ("invoke", 0, "read", ["k", None]),
         ("fail", 0, "read", ["k", None], "no primary"),
     ]
-    assert "at the end: 1 of 1 ended with: no primary" in coverage(*final, final=True).why
+    assert (
+        "missed 1 key: 1 of 1 attempts ended with: no primary" in coverage(*final, final=True).why
+    )
 
 
 def test_a_run_that_did_not_try_enough_says_so_once() -> None:
     why = coverage(*reads(2), minimum={"read": 3, "write": 1}).why
     assert why.startswith(
-        "only 2 read operations succeeded, 3 are needed, no write succeeded, 1 is"
+        "only 2 read operations succeeded (a verdict needs 3), no write operation succeeded (a "
+        "verdict needs 1)"
     )
-    assert why.count("no more were tried") == 1
+    assert why.count("no more were attempted") == 1
 
 
 def test_what_was_measured_instead_of_an_effect_is_told() -> None:
@@ -165,7 +170,7 @@ def test_what_was_measured_instead_of_an_effect_is_told() -> None:
     began = operations(FaultBegan(fault="away"), None, 0, 0)
     ops = [(o.type, o.process, o.f, o.value) for o in (*began, *operations(probe, None, 0, 0))]
     why = coverage(*ops, faults=["away"]).why
-    assert why == "away had no effect (1 injected): probe `ping` took more than 9 s"
+    assert why == "the fault away had no effect (1 injected): the probe `ping` took more than 9 s"
 
 
 def test_one_effective_fault_of_a_kind_is_enough() -> None:
@@ -245,8 +250,11 @@ def test_settings_explain_lost_data_and_nothing_else(lost: bool) -> None:
     judged = judge(Recorded(recorded.history, made), made)
     assert judged.valid is False
     assert judged.by_settings is lost
-    assert judged.why.startswith("its settings let killed nodes lose data: set: ") is lost
-    assert ("recovers: not recovered" in judged.why) is not lost
+    assert (
+        judged.why.startswith("the target's settings allow data loss when a node is killed: set: ")
+        is lost
+    )
+    assert ("recovers: the database did not recover" in judged.why) is not lost
 
 
 def results(valid, expect="valid") -> Results:

@@ -198,7 +198,7 @@ def test_files_may_have_a_byte_order_mark(
     path.write_bytes(content + b"\0")
     if encoding == "utf-16":
         code, text = checked(path, capsys, "--model", "register")
-        assert (code, text.count("\n"), "can't read" in text) == (254, 1, True), text
+        assert (code, text.count("\n"), "cannot read" in text) == (254, 1, True), text
 
 
 @pytest.mark.parametrize("suffix", ["gz", "zst"])
@@ -212,7 +212,7 @@ def test_files_may_be_compressed(
     assert checked(path, capsys, "--model", "register")[0] == 0
     path.write_bytes(content[:-9])
     code, text = checked(path, capsys, "--model", "register")
-    assert (code, text.count("\n"), "can't read" in text) == (254, 1, True), text
+    assert (code, text.count("\n"), "cannot read" in text) == (254, 1, True), text
 
 
 def test_budgets_are_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -158,7 +158,8 @@ def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harnes
     vanilla, *others = [x.split()[1] for x in out.splitlines() if x.startswith("report ")]
     assert len(others) == 2
     assert (
-        "a client had read 2, but a read at n2 returned 1" in (nothing_left / vanilla).read_text()
+        "a client had read 2, but a later read at n2 returned 1"
+        in (nothing_left / vanilla).read_text()
     )
     for report in (vanilla, *others):
         folder = str((nothing_left / report).parent)
@@ -251,7 +252,7 @@ BAD = {
     "run --seed x": "is not a valid integer",
     "fly": "no such command 'fly'",
     "check missing.jsonl": "missing.jsonl is not a run",
-    "check missing.jsonl --model register": "can't read missing.jsonl: No such file",
+    "check missing.jsonl --model register": "cannot read missing.jsonl: No such file",
     "check torn.jsonl --model chess": "unknown model 'chess'; available: application, bank,",
     "check torn.jsonl --model list": "model list supports append and read, not 'write'",
     "check broken.jsonl --model register": "broken.jsonl:1: expected an operation",

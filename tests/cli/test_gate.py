@@ -51,15 +51,15 @@ SITUATIONS = {
     "valid": Situation(VALID, 0, "valid", (0, 0, 0)),
     "invalid": Situation(LOSES, 1, "invalid", (2, 0, 0), "are lost"),
     "unknown": Situation([*VALID, "--require-ok", "100000"], 2, "unknown", (0, 1, 0),
-                         "operations succeeded, 100000 are required"),
+                         "operations succeeded, but --require-ok is 100000"),
     "unknown is allowed": Situation([*VALID, "--require-ok", "100000", "--allow-unknown"], 0,
                                     "unknown", (0, 0, 1)),
     "a fault too few": Situation(
         [*VALID, "--nemesis", "slow", "--require-fault", "slow=9"], 2, "unknown", (0, 1, 0),
-        "slow faults had an effect, 9 are required",
+        "slow faults had an effect, but --require-fault asks for 9",
     ),
     "too slow": Situation([*VALID, "--max-p99", "0.001ms"], 1, "invalid", (1, 0, 0),
-                          "0.001 are allowed"),
+                          "--max-p99 allows 0.001 ms"),
     "quick enough": Situation([*VALID, "--max-p99", "60s"], 0, "valid", (0, 0, 0)),
     "known failure": Situation([*LOSES, "--baseline", "known.toml"], 0, "invalid", (0, 0, 2)),
     "anything is known to fail": Situation([*LOSES, "--baseline", "any.toml"], 0, "invalid",
@@ -250,13 +250,13 @@ def test_a_known_failure_that_did_not_show_is_reported(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert run_command(["run", *VALID, "--baseline", "known.toml"]) == 0
-    assert "linearizable is known to fail, but held" in capsys.readouterr().out
+    assert "linearizable passed, although the baseline lists it" in capsys.readouterr().out
 
 
 def test_the_reason_is_what_is_not_known(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["run", *LOSES, "--baseline", "half.toml", "--quiet"]) == 1
     told = capsys.readouterr().out
-    assert "the baseline names sets, which is no claim here" in told
+    assert "the baseline lists sets, but this run has no such check" in told
     assert "\n  not known linearizable: " in told
 
 

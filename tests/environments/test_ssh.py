@@ -45,7 +45,7 @@ def settled(ssh: SshHosts) -> dict[str, object]:
     """Return the state once the watchdogs of earlier runs have ended: they look once a second."""
     for _ in range(50):
         found = state(ssh)
-        if not any("watchdog.sh" in command for command in found["processes"]):  # type: ignore[attr-defined]
+        if not any(("watchdog.sh") in command for command in found["processes"]):  # type: ignore[attr-defined]
             return found
         time.sleep(0.2)
     raise AssertionError(found["processes"])
@@ -154,9 +154,7 @@ def test_a_failover_of_services_loses_orders_of_an_application(
                   env={"SHOP_DAY_S": "6"})  # fmt: skip
     assert ran.code == 1, ran.out + ran.err
     assert ran.results["claims"]["kept-writes"]["valid"] is False
-    assert (
-        ran.results["claims"]["others"]["why"] == "nothing reached the servers round the recorder"
-    )
+    assert ran.results["claims"]["others"]["why"] == "no other program bypassed the recording proxy"
 
 
 @pytest.mark.usefixtures("services")

@@ -227,7 +227,7 @@ def test_histories_of_other_tools_are_exported_too(
 
 def test_export_of_a_missing_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["export", str(tmp_path / "no.jsonl")]) == 254
-    assert "can't read" in capsys.readouterr().err
+    assert "cannot read" in capsys.readouterr().err
 
 
 def test_keys_of_a_history_of_jepsen_get_a_file_each(tmp_path: Path) -> None:

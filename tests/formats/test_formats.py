@@ -234,7 +234,7 @@ def test_a_missing_file_and_an_unknown_suffix_are_wrong_usage(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["check", "--model", "register", str(tmp_path / "no.edn")]) == 254
-    assert "can't read" in capsys.readouterr().err
+    assert "cannot read" in capsys.readouterr().err
     path = written(tmp_path, "a.xyz", "")
     assert run_command(["check", "--model", "register", str(path)]) == 254
     assert "unknown file extension; pass --format" in capsys.readouterr().err

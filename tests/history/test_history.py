@@ -58,7 +58,7 @@ def test_a_torn_last_line_is_dropped_with_a_warning(tmp_path: Path) -> None:
     history, warnings = read_history(path)
     assert [op.index for op in history] == [0]
     assert len(warnings) == 1
-    assert ":2: the last line is torn" in warnings[0]
+    assert ":2: the last line is incomplete" in warnings[0]
 
 
 def test_a_bad_line_in_the_middle_is_an_error_with_its_place(tmp_path: Path) -> None:
@@ -84,13 +84,13 @@ def test_out_of_order_operations_are_an_error(tmp_path: Path) -> None:
 
 
 def test_a_missing_file_is_an_error(tmp_path: Path) -> None:
-    with pytest.raises(HistoryError, match=r"can.t read .*: No such file"):
+    with pytest.raises(HistoryError, match=r"cannot read .*: No such file"):
         read_history(tmp_path / "none.jsonl")
 
 
 def test_a_line_longer_than_the_limit_is_refused(tmp_path: Path) -> None:
     writer = HistoryWriter(tmp_path / "h")
-    with pytest.raises(HistoryError, match="more than the 4096"):
+    with pytest.raises(HistoryError, match="limited to 4096"):
         writer.append(Op(0, 0, "ok", 0, "read", "x" * LINE_BYTES_MAX))
     writer.close()
 

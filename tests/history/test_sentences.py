@@ -18,21 +18,21 @@ OFFSETS = {"old": "n1", "new": "n2", "old_offset": 21688, "new_offset": 13009}
     ("fault", "details", "sentence"),
     [
         ("failover", {**OFFSETS, "separated": True, "repointed": ["n3"]},
-         "n2 was promoted, 8.7 kB behind"),
+         "n2 was promoted, 8.7 kB behind the old primary"),
         ("failover", {"old": "n1", "new": None}, "no node was promoted"),
-        ("partition-one", {"kind": "one", "grudge": CUT}, "n1 was cut off from n2 and n3"),
-        ("partition", {"grudge": {"n1": ["n2"]}}, "nothing from n2 reached n1"),
+        ("partition-one", {"kind": "one", "grudge": CUT}, "n1 was partitioned from n2 and n3"),
+        ("partition", {"grudge": {"n1": ["n2"]}}, "traffic from n2 to n1 was blocked"),
         ("partition-client", {"grudge": {"c1": ["n1"], "n1": ["c1"]}},
-         "clients on c1 were cut off from n1"),
+         "clients on c1 were partitioned from n1"),
         ("kill", {"node": "n1", "was_primary": True}, "n1, the primary, was killed"),
         ("power-all", {"nodes": ["n1", "n2", "n3"]}, "n1, n2 and n3 lost power"),
         ("clock-drift", {"node": "n1", "ppm": -25000}, "the clock of n1 ran 2.5 % too slow"),
         ("config-set", {"node": "n1", "setting": "maxmemory", "to": "1", "from": "0"},
          "maxmemory of n1 was set to 1, from 0"),
         ("primary-killed", {"command": "docker kill db", "said": "db"},
-         "“docker kill db” ran, and said db"),
+         "the command “docker kill db” ran, and printed db"),
         # Of a user's own fault, be it called like one of ours.
-        ("kill", {"pod": "db-0", "grace_s": 3}, "kill began, pod db-0, grace s 3"),
+        ("kill", {"pod": "db-0", "grace_s": 3}, "the fault kill began, pod db-0, grace s 3"),
     ],
 )  # fmt: skip
 def test_faults_say_what_they_did(fault: str, details: dict, sentence: str) -> None:
@@ -41,8 +41,8 @@ def test_faults_say_what_they_did(fault: str, details: dict, sentence: str) -> N
 
 def test_measurements_are_sentences_and_unknown_ones_are_kept() -> None:
     by_link = {"n1>n2": 8700}
-    assert measured({"bytes_held": 8700, "by_link": by_link}) == "it held back 8.7 kB"
-    assert measured({"bytes_held": 0, "by_link": {}}) == "it held back nothing"
+    assert measured({"bytes_held": 8700, "by_link": by_link}) == "it blocked 8.7 kB of traffic"
+    assert measured({"bytes_held": 0, "by_link": {}}) == "it blocked no traffic"
     assert measured({"node": "n1", "pods_gone": 2}) == "pods gone 2"
 
 
@@ -58,12 +58,12 @@ def test_counts_are_in_the_singular_where_there_is_one() -> None:
 @pytest.mark.parametrize(
     ("what", "error", "sentence"),
     [
-        (Healed(), None, "all faults were over"),
-        (Settled(ms=5), None, "the database served again, 5 ms after all faults were over"),
+        (Healed(), None, "all faults were healed"),
+        (Settled(ms=5), None, "the database recovered 5 ms after all faults were healed"),
         (Settled(waited_ms=60_000), "n2 is silent",
-         "after 60.0 s the database still did not serve: n2 is silent"),
+         "the database had not recovered 60.0 s after all faults were healed: n2 is silent"),
         (Compared(held=1, primary="n1", replicas=["n2"]), None,
-         "n2 holds what n1 holds: 1 key"),
+         "replica n2 matches n1 on 1 key"),
     ],
 )  # fmt: skip
 def test_events_are_sentences(what: Noted, error: str | None, sentence: str) -> None:

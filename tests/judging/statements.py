@@ -14,12 +14,12 @@ from harness.history.events import Primaries
 
 CAUSE = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) failovers or restarts of the primary"
-    r"|(?P<node>n\d) was (?P<fault>promoted|killed|stopped|cut off from n\d))"
+    r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
 )
 ANY_CAUSE = re.compile(r"^(After|While) |\d (after|while) ")
 KEYS = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
 PYTHON = re.compile(r"\w+(Error|Exception)\b|Traceback|Undefined|object at 0x|\{[{%]|\bNone\b")
-FAULTS = {"killed": "kill", "stopped": "pause", "cut": "partition"}
+FAULTS = {"killed": "kill", "paused": "pause", "partitioned": "partition"}
 # Terms that only the operations of one model justify.
 VOCABULARY = {"lease": "acquire", "owner": "acquire", "token": "acquire", "transfer": "transfer"}
 WRITES = ("write", "put", "append", "add", "push", "enqueue", "insert")
@@ -288,56 +288,63 @@ def _mentions_hold(h, lost, sentence):
     return (
         set(re.findall(r"client (\d+)", sentence)) <= {str(op.process) for op in ops}
         and set(re.findall(r"\bn\d\b", sentence)) <= {op.node for op in ops}
-        and set(re.findall(r"(?<!deadline )at (\d+\.\d{3}) s", sentence))
+        and set(re.findall(r"(?<!expiry )at (\d+\.\d{3}) s", sentence))
         <= {f"{op.time / 1e9:.3f}" for op in ops}
     )
 
 
-KNEW = r"(?:(?P<by>n\d) (?:had )?acknowledged|a client had read) (?:transfer )?(?P<value>.+?)"
-AT, VALUE = r"(?P<at>n\d)", r"(?:transfer )?(?P<value>.+?)"
+NOUN = r"(?:transfer |the write of |the push of |element )?"
+AT, VALUE = r"(?P<at>n\d)", rf"{NOUN}(?P<value>.+?)"
+KNEW = rf"(?:(?P<by>n\d) acknowledged|a client had read) {VALUE}"
+LATER = rf"but a later read at {AT}"
 LOST_OR_STALE = "A lost write on|A stale read of"
+NOT_LINEARIZABLE, NO_ORDER = "A linearizability violation", "no order of the operations explains"
 RULES = [
-    (LOST_OR_STALE, rf"{KNEW}, but a (?:later )?read at {AT} (?:lack\w+ it|returned (?P<saw>.+))",
-     _missing),
-    (LOST_OR_STALE, rf"WAIT said that every replica had {VALUE}, but a read at {AT} returned .+",
+    (LOST_OR_STALE, rf"{KNEW}, {LATER} (?:did not include it|returned (?P<saw>.+))", _missing),
+    (LOST_OR_STALE, rf"WAIT confirmed {VALUE} on every replica, {LATER} returned .+",
      lambda h, lost, value, at: any(_missing(h, lost, value, at, p.done.node)
                                     for p in h.shown if p.done.everywhere)),
-    ("A lost write on", rf"{KNEW}, and it was gone at the end", _gone),
+    ("A lost write on", rf"{KNEW}, but it (?:was never popped and )?is missing from the final read",
+     _gone),
     ("A lost removal on|A stale read of",
      rf"(?P<by>n\d) had removed {VALUE}, but a later read returned it", _returned_after_removal),
     ("A duplicated", rf"{VALUE} was written once, but a read at {AT} returned it (?P<times>.+)",
      _duplicated),
     ("A duplicated", rf"a read at {AT} returned {VALUE} more than once", _duplicated),
-    ("A failed write", rf"(?:writ|add)ing {VALUE} had failed, and {AT} returned it", _failed),
-    ("An invented value", rf"{AT} returned {VALUE}, which nobody had written", _unwritten),
-    ("A read of the future", rf"{AT} returned {VALUE} before anybody wrote it", _early),
-    ("Lost increments|A stale sum", rf"{AT} counted to (?P<low>\d+), though more was acknowledged",
-     _too_low),
+    ("A failed write", rf"the write of {VALUE} had failed, but {AT} returned that value", _failed),
+    ("An unexpected value", rf"{AT} returned {VALUE}, which no client had written", _unwritten),
+    ("A read from the future", rf"{AT} returned {VALUE} before any client wrote it", _early),
+    ("Lost increments|A stale counter value",
+     rf"{AT} returned (?P<low>\d+), less than the sum of the acknowledged increments", _too_low),
     ("Lost increments",
-     rf"(?P<by>n\d) had counted to (?P<high>\d+), and {AT} to (?P<low>\d+) later", _too_low),
-    ("A lost value", r"it was set to live for .+, and was gone after .+", _absent_early),
-    ("A stale read of", rf"it was set to live for .+, but {AT} lacked it after .+", _absent_early),
-    ("An outdated value", r"it was set to live for .+, and was there after .+",
+     rf"the counter had reached (?P<high>\d+) at (?P<by>n\d), but {AT} later returned (?P<low>\d+)",
+     _too_low),
+    ("A lost value", r"the key had a TTL of .+, but was missing after .+", _absent_early),
+    ("A stale read of", rf"the key had a TTL of .+, but was missing at {AT} after .+",
+     _absent_early),
+    ("A late expiry", r"the key had a TTL of .+, but was still present after .+",
      lambda h, lost: h.results(h.shown[-1]) != [None]),
-    ("Two owners", rf"{AT} granted it while another owner's lease lasted", _granted),
-    ("A fencing token", rf"{AT} granted (?P<new>\d+) after (?P<old>\d+)", _granted),
-    ("One fencing token", rf"(?P<by>n\d) had granted token (?P<old>\d+), and {AT} granted it again",
+    ("Two owners", rf"{AT} granted the lock before the previous owner's lease had expired",
      _granted),
-    ("A forgotten grant", r"(?P<by>n\d) had granted token (?P<old>\d+), and the last one is \d+",
+    ("A non-monotonic fencing token", rf"{AT} granted token (?P<new>\d+) after token (?P<old>\d+)",
      _granted),
-    ("An element returned twice", rf"(?P<by>n\d) returned {VALUE}, and {AT} returned it too",
+    ("A duplicate fencing token",
+     rf"(?P<by>n\d) had granted token (?P<old>\d+), and {AT} granted it again", _granted),
+    ("A lost grant",
+     r"(?P<by>n\d) had granted token (?P<old>\d+), but the final read returned token \d+",
+     _granted),
+    ("A duplicate delivery", rf"(?P<by>n\d) returned {VALUE}, and {AT} returned it again",
      _returned_twice),
-    ("A lost element", rf"{AT} gave (?P<did>\d+) to a client and was to keep it, .+", _answered),
-    ("A wrong answer", rf"{AT} returned nothing, though acknowledged elements were there",
+    ("A lost element", rf"{AT} delivered (?P<did>\d+) to a client and had to retain it .+",
+     _answered),
+    ("An incorrect empty pop",
+     rf"{AT} returned nothing, although the queue held acknowledged elements",
      lambda h, lost, at: any(p.value[1] is None for p in h.at(at))),
-    ("Contradictory answers",
-     rf"no order of the operations explains that a client (?P<did>.+) at {AT}", _answered),
-    ("Contradictory answers",
-     rf"no order of the operations explains what {AT} answered to (?P<did>.+)",
+    (NOT_LINEARIZABLE, rf"{NO_ORDER} that a client (?P<did>.+) at {AT}", _answered),
+    (NOT_LINEARIZABLE, rf"{NO_ORDER} the reply of {AT} to (?P<did>.+)",
      lambda h, lost, at, did: any(did in str(p.value[1]) for p in h.at(at))),
-    ("Contradictory answers", "no order of the operations explains them", lambda h, lost: True),
-    ("", r"(?:a client|clients|a transaction|two transactions|no order explains what|each of) .+",
-     _anomaly),
+    (NOT_LINEARIZABLE, f"{NO_ORDER} their replies", lambda h, lost: True),
+    ("", r"(?:a client|clients|a transaction|two transactions|each of) .+", _anomaly),
     (r"[Oo]n (key|lock) |[Kk]ey |[Ll]ock |[Aa]n? ",
      r"(?P<sentence>.*(?:client \d|\d\.\d{3} s).*|)",
      _mentions_hold),

@@ -131,7 +131,7 @@ def test_a_read_that_overlaps_the_wrong_one_can_return_the_value() -> None:
 
 def test_a_failed_append_to_a_text_is_named() -> None:
     rows = [row("append", "a", 1, 2), row("append", "b", 3, 4, type="fail"), row("get", "ab", 5, 6)]
-    assert "writing b had failed" in linearizable("text", history(rows)).headline
+    assert "the write of b had failed" in linearizable("text", history(rows)).headline
 
 
 def test_a_witness_that_was_stored_without_a_diagnosis_keeps_its_kind() -> None:
@@ -201,14 +201,14 @@ def test_a_promotion_before_the_counterexample_is_not_its_cause() -> None:
     cut = FaultBegan(fault="partition", did={"grudge": {"n2": ["n3"], "n3": ["n2"]}})
     headline = stale_read_at_n2((4000, cut), (9000, Primaries(changes=changes)))
     assert "promoted" not in headline
-    assert "while n2 was cut off" in headline
+    assert "while n2 was partitioned" in headline
 
 
 @pytest.mark.parametrize("effective", [True, False])
 def test_a_fault_without_an_effect_is_no_cause(effective: bool) -> None:
     paused = FaultBegan(fault="pause", did={"node": "n2"})
     ended = FaultEnded(fault="pause", effective=effective)
-    assert ("n2 was stopped" in stale_read_at_n2((5003, paused), (5005, ended))) is effective
+    assert ("n2 was paused" in stale_read_at_n2((5003, paused), (5005, ended))) is effective
 
 
 def test_a_record_has_typed_fields() -> None:

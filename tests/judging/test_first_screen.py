@@ -80,15 +80,16 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
     ("type", "rows", "fields", "told"),
     [
         (served.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], {"value": 1},
-         "A client served out of turn on key 0: n1 gave 1 to one client"),
+         "A blocked client served out of order on key 0: n1 delivered 1 to one client"),
         (served.VAIN, [row("pop", None, 1, 9), PUSHES[0]], {"first": 1, "wrong": 0, "value": 1},
-         "A wait in vain on key 0: n1 returned nothing to a client, though 1 came"),
-        (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None}, "did not get message 7"),
+         "A missed wakeup on key 0: a blocking pop at n1 timed out, although element 1 arrived"),
+        (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None},
+         "did not receive message 7"),
         (messages.NEVER, [LISTENS, PUBLISHES], {**HEARD, "refused": True}, "delivered message 7"),
         (aborts.NEEDLESS, [row("watched", [["r", 0, None]], 1, 2, type="fail")], ALONE,
-         "A needless abort on key 0: n1 did not execute a transaction"),
+         "A spurious abort on key 0: n1 aborted a transaction"),
         (log_audit.UNLOGGED, [row("write", 1, 10, 11)], {**ALONE, "time": 9000 * MS},
-         "A lost write on key 0 after n2 was promoted: n1 acknowledged it"),
+         "A lost write on key 0 after n2 was promoted: n1 acknowledged a write"),
         (log_audit.UNCOMMITTED, [row("read", 1, 10, 11)], ALONE,
          "An uncommitted read of key 0: n1 returned a value"),
         (log_audit.FAILED, [row("write", 1, 10, 11, type="fail")], ALONE,
@@ -97,9 +98,9 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
          "after n2 was promoted: n1 had granted token 3, and n2 granted it again"),
         (kept.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
          {"value": 4, "holder": "consumer c"},
-         "A lost element of key 0 after n2 was promoted: n1 gave 4 to a client"),
+         "A lost element of key 0 after n2 was promoted: n1 delivered 4 to a client"),
         (deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], {},
-         "After n2 was promoted, on key 0, an acknowledged element is pending again"),
+         "After n2 was promoted, on key 0, an acknowledged stream entry is pending again"),
     ],
 )  # fmt: skip
 def test_a_type_has_a_headline_and_its_wrong_reply_is_red(type, rows, fields, told) -> None:
@@ -176,17 +177,21 @@ def test_copies_that_differ_are_told_without_what_they_hold() -> None:
     recorded = history([], (1, Compared(differences=[differs], count=1)))
     headline = judged(recorded, {"copies": SameCopies().check(recorded)}).headline
     assert headline is not None
-    assert headline.endswith("n2 did not hold what n1, the primary, held")
+    assert headline.endswith("replica n2 did not match the primary n1")
 
 
 def test_an_outage_has_its_time_and_its_fault() -> None:
     killed = FaultBegan(fault="kill", did={"node": "n1"})
     recorded = history([row("write", 1, 1, 2)], (10, killed), (3000, killed))
     windows = [{"from": 20 * MS, "to": 1020 * MS}, {"from": 3010 * MS, "to": 3600 * MS}]
-    why = "no write succeeded for 1.000 s, more than the 0.3 s of --max-unavailable"
+    why = (
+        "the longest write outage lasted 1.000 s, more than the 0.3 s that --max-unavailable allows"
+    )
     away = Verdict(valid=False, why=f"{why}; and so on", evidence={"windows": windows})
     results = judged(recorded, {"availability": away})
-    assert results.headline == f"The database was away for too long after n1 was killed: {why}"
+    assert (
+        results.headline == f"The database was unavailable for too long after n1 was killed: {why}"
+    )
     when = moment(results, recorded)
     assert when is not None
     assert (when.begin, when.end) == (20 * MS, 1020 * MS)
@@ -200,11 +205,13 @@ def much(**claims: dict[str, Any]) -> list[str]:
 def test_how_much_begins_with_what_is_lost() -> None:
     heard = {"violations": {messages.MISSED: 13, messages.AGAIN: 2}}
     told = much(messages=heard, audit={"violations": {log_audit.UNLOGGED: 1}})
-    assert told[0] == "1 acknowledged write is not in the log"
+    assert told[0] == "1 acknowledged write is missing from the transaction log"
 
 
 def test_how_much_says_what_is_not_counted() -> None:
     away = {"windows": [{"from": 0, "to": 700 * MS}]}
-    assert much(availability=away) == ["For up to 0.7 s nothing succeeded"]
+    assert much(availability=away) == [
+        "The longest outage, in which no operation succeeded, lasted 0.7 s"
+    ]
     assert much(linearizable={}, availability=away)[0] == UNCOUNTED
     assert much(routes={"wrong": ["n1 …", "n2 …"]}) == ["At least 2 replies were wrong"]

@@ -55,7 +55,8 @@ def test_a_promotion_is_named_before_a_partition() -> None:
     cut = FaultBegan(fault="partition", did=CUT)
     found = judged(with_events(two(), (15, cut), (40, primaries)))
     told = (
-        "A lost write on key x after n2 was promoted: n1 acknowledged 1, but a read at n2 returned "
+        "A lost write on key x after n2 was promoted: n1 acknowledged the write of 1, but a later "
+        "read at n2 returned "
     )
     assert found.headline == f"{told}nothing"
 
@@ -79,7 +80,10 @@ def test_the_write_that_every_replica_had_is_named() -> None:
     recorded.history[3].everywhere = True
     headline = judged(recorded, {"waited": KeptByReplicas(["kill"]).check(recorded)}).headline
     assert headline is not None
-    assert "WAIT said that every replica had 309, but a read at n1 returned 200" in headline
+    assert (
+        "WAIT confirmed the write of 309 on every replica, but a later read at n1 returned 200"
+        in headline
+    )
 
 
 def test_without_faults_nothing_is_blamed() -> None:
@@ -99,18 +103,29 @@ def test_a_claim_without_operations_is_told_by_its_reason() -> None:
     late = Verdict(valid=False, why="not recovered 60 s after healing: n2 is silent")
     mine = Verdict(valid=False, why="3 orders were sold twice")
     found = judged(one_by_one(), {"recovers": late, "sold-once": mine})
-    assert found.headline == f"The claim sold-once does not hold: {mine.why}"
+    assert found.headline == f"The check sold-once failed: {mine.why}"
     assert faults_of(found.claims["recovers"].headline or "") == []
 
 
 def test_valid_and_unknown_runs_have_a_headline() -> None:
     recorded, holds = one_by_one(), {"register": Verdict(valid=True, why="")}
-    assert judged(recorded, holds).headline == "Valid, without any fault"
-    tested = Scope(operations={}, nodes=Looked(), faults={"kill": Acted(injected=2, effective=2)})
-    results = Results(valid=True, why="", expect="valid", claims=holds, tested=tested)
-    assert with_headlines(results, recorded).headline == "Valid, in spite of 2 faults: kill"
+    assert judged(recorded, holds).headline == "No violations found"
+    two = Acted(injected=2, effective=2)
+    weaker = Acted(injected=1, effective=1, only_clients=True)
+    for faults, ending in (
+        ({}, "; no fault was injected"),
+        ({"kill": Acted(injected=2)}, "; no fault had an effect"),
+        ({"kill": two}, " under 2 injected faults: kill"),
+        ({"partition": two}, " under 2 network partitions"),
+        ({"partition": weaker}, " under 1 network partition: partition (clients only)"),
+        ({"kill": two, "partition-one": two}, " under 4 injected faults: kill and partition-one"),
+    ):
+        tested = Scope(operations={"read": 14_000, "write": 587}, nodes=Looked(), faults=faults)
+        results = Results(valid=True, why="", expect="valid", claims=holds, tested=tested)
+        headline = with_headlines(results, recorded).headline
+        assert headline == f"No violations in 14,587 operations{ending}"
     few = {"coverage": Verdict(valid=UNKNOWN, why="no kill fault had an effect")}
-    assert judged(recorded, few).headline == "Nothing is proven: no kill fault had an effect"
+    assert judged(recorded, few).headline == "Inconclusive: no kill fault had an effect"
 
 
 def test_how_much_is_told_once() -> None:
@@ -127,7 +142,7 @@ def test_a_value_that_was_written_again_is_not_older() -> None:
             for i, (f, value) in enumerate(asked)]  # fmt: skip
     recorded = overlapping([*rows, Row("read", "ok", [1, None], [1, 34], 43, 47)])
     claims = {"linearizable": Linearizable(CasRegister()).check(recorded)}
-    told = "n1 acknowledged 26, but a read at n1 returned 25"
+    told = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
     assert told in (judged(recorded, claims).headline or "")
 
 
@@ -146,7 +161,7 @@ def test_a_headline_names_what_the_first_proof_names() -> None:
     found = judged(recorded, {"linearizable": verdict})
     (edge,) = (edge for edge in verdict.evidence["witnesses"][0]["cycle"] if edge["kind"] == "rw")
     assert f"key {edge['key']} without {edge['later']}" in verdict.why
-    assert f"key {edge['key']}: n1 acknowledged {edge['later']}" in found.headline
+    assert f"key {edge['key']}: n1 acknowledged the write of {edge['later']}" in found.headline
     first = verdict.evidence["witnesses"][0]["operations"][0]
     assert first["value"] == [["append", "7/0", 1], ["append", "7/2", 5]], "one name on a page"
 

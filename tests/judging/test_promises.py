@@ -36,14 +36,19 @@ def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
     results = lost_by_power(tmp_path, "pause")
     assert results.valid is False
     assert results.claims["loss"].why.endswith("before a restart")
-    assert any(each.startswith("promised under power: with append") for each in results.warnings)
+    assert any(
+        each.startswith("the target's guarantee under power faults is: with append")
+        for each in results.warnings
+    )
 
 
 def test_without_a_promise_it_is_measured_and_the_run_is_unknown(tmp_path, monkeypatch) -> None:
     monkeypatch.setitem(promises.BY_FAULT, "pause", Promise("it says so", binds=False))
     results = lost_by_power(tmp_path, "pause")
     assert results.valid == "unknown"
-    assert results.why.startswith("promised: nothing is promised under pause (it says so)")
+    assert results.why.startswith(
+        "promised: the target guarantees nothing under pause faults (it says so)"
+    )
     assert (results.claims["set"].valid, results.claims["set"].judged) == (False, False)
     monkeypatch.undo()
     assert campaign.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"

@@ -168,7 +168,7 @@ def stale_read_after_a_kill():
         ("key 7", "key 8"),
         ("n1 was killed", "n2 was killed"),
         ("n1 was killed", "n2 was promoted"),
-        ("n1 acknowledged 1", "n1 acknowledged 2"),
+        ("the write of 1", "the write of 2"),
         ("n1 acknowledged", "n3 acknowledged"),
         ("read at n1", "read at n2"),
         ("returned nothing", "returned 5"),

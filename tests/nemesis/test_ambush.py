@@ -62,7 +62,7 @@ def test_one_that_turns_leaves_no_cut(tmp_path: Path, after_ms: int) -> None:
 def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
     judged, ended = run(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective
-    assert measured(ended.effect) == "it struck nobody"
+    assert measured(ended.effect) == "no node reached the failpoint"
     assert judged.results.valid == "unknown"
     assert "ambush" not in cause(judged.recorded, 0, 1150 * MS, None, None).clause
 

@@ -80,7 +80,7 @@ def test_a_primary_whose_clock_stood_still_reads_old_values_and_is_not_accused(
     results = simulate(tmp_path, freeze, operations=script, time_limit_s=2.2, timeout_s=1, keys=0,
                        options=SHORT_LEASE, seed=seed).results  # fmt: skip
     assert results.valid == "unknown"
-    assert results.why.startswith("promised: nothing is promised under clock-freeze")
+    assert results.why.startswith("promised: the target guarantees nothing under clock-freeze")
     assert results.claims["linearizable"].valid is False
 
 
@@ -111,7 +111,7 @@ def test_shards_change_while_clients_use_them(tmp_path: Path, name: str, seed: i
     judged = simulate(tmp_path, *faults, nodes=4, time_limit_s=3, rate=100, keys=50, seed=seed,
                       options=options)  # fmt: skip
     assert judged.results.valid is True, judged.results.why
-    assert "name the same owners" in judged.results.claims["slots"].why
+    assert "agree on slot ownership" in judged.results.claims["slots"].why
     for planned, (began, ended) in zip(faults, judged.recorded.events.faults(), strict=True):
         assert began.what.did, began.what.skipped
         assert ("founded" in began.what.did) is planned.arguments.get("founds", False)
@@ -138,7 +138,7 @@ def test_damage_that_a_process_does_not_tell_is_a_violation(
     flip = fault("damage", 0.5, 1.0, number=1, place=PLACES // 2)
     claim = simulate(tmp_path, flip, time_limit_s=1.2, rate=100, keys=0).results.claims["damage"]
     assert claim.valid is False
-    assert "did not notice" in claim.why
+    assert "did not detect" in claim.why
 
 
 def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):

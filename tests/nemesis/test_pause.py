@@ -61,7 +61,7 @@ def test_the_verdict_names_the_node_that_replied() -> None:
     results = judge(paused_with((120, 121, "n1", "ok")), run)
     assert results.valid == "unknown"
     assert "pause had no effect (1 injected): n1 replied during the pause" in results.why
-    assert "the pause at 0.0 s had no effect: n1 replied during the pause" in results.warnings
+    assert "the pause fault at 0.0 s had no effect: n1 replied during the pause" in results.warnings
 
 
 class Launchers:

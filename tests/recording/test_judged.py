@@ -377,4 +377,4 @@ def test_the_verdict_counts_the_reads_of_replicas(tmp_path):
         tape.say("GET a", b"$-1\r\n", 2)
     verdict = checked(tape)["linearizable"]
     assert verdict.valid is True
-    assert "2 commands; 3 more were reads of replicas" in verdict.why
+    assert "2 commands are linearizable; this excludes 3 replica reads" in verdict.why

@@ -50,7 +50,7 @@ def test_an_old_value_is_right_and_another_is_not(tmp_path, write, answer, read,
     verdict = judged(tape)
     assert verdict.valid is False
     assert "at n2" in verdict.why
-    assert "which nobody had written there" in verdict.why
+    assert "no recorded command had written that value" in verdict.why
 
 
 def test_a_value_that_was_written_later_or_refused_is_wrong(tmp_path):

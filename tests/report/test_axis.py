@@ -94,7 +94,7 @@ def test_what_happened_beside_the_operations() -> None:
     assert lanes(told) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
         "outages": [(3.0, 4.001, "no operation on the primary succeeded")],
-        "partition": [(2.0, 4.0, "n1 was cut off from n2")],
+        "partition": [(2.0, 4.0, "n1 was partitioned from n2")],
         "n1": [(0.0, 4.0, "n1 is the primary")],
         "n2": [(4.0, 6.0, "n2 is the primary")],
         "n3": [],
@@ -223,7 +223,7 @@ def test_keys_and_buttons_zoom(drawn: Page) -> None:
     assert seconds(drawn) == (2.25, 3.75)
     drawn.press(Keys.ARROW_RIGHT)
     assert seconds(drawn) == (2.4, 3.9)
-    assert told(drawn).endswith("n1 was cut off from n2; n1 is the primary")
+    assert told(drawn).endswith("n1 was partitioned from n2; n1 is the primary")
     drawn.press("-")
     assert seconds(drawn) == (1.65, 4.65)
     drawn.press(Keys.HOME)
@@ -239,7 +239,7 @@ def test_what_is_under_the_pointer_is_told(drawn: Page) -> None:
         ActionChains(drawn.browser).move_to_element_with_offset(plot(drawn), x, y).perform()
         return told(drawn)
 
-    assert point(3.0, "partition") == "2.000 s to 4.000 s: n1 was cut off from n2"
+    assert point(3.0, "partition") == "2.000 s to 4.000 s: n1 was partitioned from n2"
     assert point(5.0, "n2").endswith("n2 is the primary")
     assert point(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes were lost"
 

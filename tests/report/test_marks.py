@@ -53,13 +53,13 @@ def test_the_promotion_that_lost_a_write_is_told_with_what_stood_then() -> None:
         *fault(40, "failover", 4, {"old": "n2", "new": "n1"}),
         *fault(50, "kill", 5, {"node": "n3"}),
     ])  # fmt: skip
-    assert told == ["5 n1 was cut off from n2 and n3", "21 n2 was promoted"]
+    assert told == ["5 n1 was partitioned from n2 and n3", "21 n2 was promoted"]
 
 
 def test_without_a_promotion_what_began_since_is_told() -> None:
     cut = fault(5, "partition", 1, CUT)
     assert marks([*cut, *fault(20, "kill", 2, {"node": "n1"})]) == ["20 n1 was killed"]
-    assert marks(cut) == ["5 n1 was cut off from n2 and n3"]
+    assert marks(cut) == ["5 n1 was partitioned from n2 and n3"]
     assert marks([]) == []
 
 

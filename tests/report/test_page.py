@@ -73,7 +73,7 @@ def test_the_page_begins_with_the_verdict_and_has_every_part() -> None:
         "invalid redis register , faults partition, failover , seed 0 "
         "A stale read of key k after n2 was promoted"
     )
-    for part in ("n2 was promoted", "Timeline", "it held back 9 bytes",
+    for part in ("n2 was promoted", "Timeline", "it blocked 9 bytes",
                  "harness run --seed 1", "Redis 7.0.15", "read 2"):  # fmt: skip
         assert part in text, part
 

@@ -123,7 +123,7 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
         shown = re.sub(r"[\d:].*", "…", line) if varies == "wording varies" else line
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
-            pattern = re.sub(r"\d+(\\\.\d+)*", _any_number, pattern)
+            pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _any_number, pattern)
         if not any(re.fullmatch(pattern, each.rstrip()) for each in printed):
             return line
     return None
@@ -133,4 +133,4 @@ def _any_number(number: re.Match[str]) -> str:
     """Return a pattern for a number. A page that shows a loss is not satisfied by a loss of 0."""
     if number[1]:
         return r"[\d.]+"
-    return "0" if number[0] == "0" else r"[1-9]\d*"
+    return "0" if number[0] == "0" else r"[1-9]\d*(?:,\d{3})*"

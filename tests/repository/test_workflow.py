@@ -46,7 +46,7 @@ def test_the_tour_ends_with_a_violation_on_a_redis_of_ones_own(tmp_path: Path, w
     # Four runs find a violation; the last one is on the Redis of one's own.
     assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], told.stdout + told.stderr
     assert (
-        "its settings let killed nodes lose data"
+        "the target's settings allow data loss when a node is killed"
         in (clean.home / "results/latest/results.json").read_text()
     )
 

@@ -40,6 +40,16 @@ VERBS = [
     "found",
     "lost",
     "gave",
+    "aborted",
+    "arrived",
+    "delivered",
+    "received",
+    "violated",
+    "exceeded",
+    "contradicts",
+    "directed",
+    "failed",
+    "exposed",
 ]
 REPR = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
 HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # in the name of a key

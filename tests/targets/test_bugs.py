@@ -41,7 +41,7 @@ def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed:
     assert results.valid is False
     assert results.claims["linearizable"].valid is False
     assert results.bug_hits > 50
-    assert any("the bug reply-before-commit was planted" in text for text in results.warnings)
+    assert any("the bug reply-before-commit was enabled" in text for text in results.warnings)
     results = simulate(tmp_path, crash, **given).results
     assert results.valid is True, results.why
     assert results.bug_hits is None

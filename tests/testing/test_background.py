@@ -75,7 +75,7 @@ def test_a_primary_is_killed_and_comes_back(harness: Harness) -> None:
     refused = harness("fault", "kill", "primary")
     assert refused.returncode == 254
     assert "no node is known to be the primary" in refused.stderr, "not the replica in its place"
-    assert harness("heal").stdout.startswith("1  kill healed: it had ended")
+    assert harness("heal").stdout.startswith("1  kill healed: the process died")
     assert client.get("stock") is None, "it had no persistence"
     down = harness("down")
     assert down.returncode == 1

@@ -9,6 +9,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 NEEDLESS = TYPES["needless-abort"]
@@ -41,15 +42,21 @@ class AbortedForAReason:
         for p in aborted:
             keys = _keys(p, reads=True)
             if not any(_meet(p, write) for key in keys for write in writes.get(key, ())):
-                rows = [(p, "WATCH, and an EXEC that did not happen")]
+                rows = [(p, "WATCH, then an EXEC that was aborted")]
                 findings.report(NEEDLESS, rows, key=p.invoke.value[0], wrong=p)
         evidence = {"aborted": len(aborted)}
         if findings:
             return findings.verdict(evidence)
         if not aborted:
-            why = "no watched key was changed before the first fault"
+            why = (
+                "WATCH aborted no transaction before the first fault, so there was no abort to "
+                "check"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        why = f"{len(aborted)} transactions did not happen, each after a change of a watched key"
+        why = (
+            f"WATCH aborted {counted(len(aborted), 'transaction')}, always after a write to a "
+            "watched key"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 

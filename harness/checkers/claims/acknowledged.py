@@ -19,6 +19,7 @@ from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 Effect = tuple[str, ...]
 
@@ -85,7 +86,10 @@ class AcknowledgedOnly:
         kept = (changed.get(op.index, op) for op in recorded.history)
         history = History(op for op in kept if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
-        why = f"without {exposed} answers that unacknowledged writes may explain: "
+        why = (
+            f"ignoring {counted(exposed, 'reply', 'replies')} that may depend on unacknowledged "
+            "writes: "
+        )
         return replace(
             verdict,
             why=f"{why if exposed else ''}{verdict.why}",

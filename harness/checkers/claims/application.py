@@ -18,7 +18,7 @@ import msgspec
 from harness.checkers.claims.application_failovers import Failovers, Lost
 from harness.checkers.claims.application_model import ServerModel
 from harness.checkers.claims.application_operations import Done, by_database
-from harness.checkers.claims.application_replay import Replay
+from harness.checkers.claims.application_replay import BEFORE, Replay
 from harness.checkers.claims.application_search import Found, Search
 from harness.checkers.claims.application_waits import settle
 from harness.checkers.claims.application_words import (
@@ -34,6 +34,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.base import INCONSISTENT
 from harness.violations import TYPES
 
@@ -210,9 +211,12 @@ class KeptWrites:
             return findings.verdict(evidence)
         if (why_unknown := _unknown(judged)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = f"no acknowledged write to {judged.written} keys is known to be lost"
+        why = f"no lost acknowledged write was found on {counted(judged.written, 'written key')}"
         if unheard:
-            why += f"; {unheard} are gone whose answer had not reached the application"
+            why += (
+                f"; {counted(unheard, 'write was', 'writes were')} lost, but the application had "
+                "received no acknowledgement"
+            )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
@@ -239,14 +243,14 @@ class LinearizableReplies:
             return findings.verdict(evidence)
         if (why_unknown := _unknown(judged)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = f"one order explains the replies to {judged.operations} commands"
+        why = f"the replies to {counted(judged.operations, 'command')} are linearizable"
         if lost:
-            why += f", without the {lost} writes that are lost"
+            why += f", apart from {counted(lost, 'lost write')}"
         if left := _left_out(recorded):
-            why += f"; those to {left} were not judged"
+            why += f"; replies to {left} were not checked"
             evidence["left_out"] = left
         if old := sum(p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs):
-            why += f"; {old} more were reads of replicas, which may be old"
+            why += f"; this excludes {counted(old, 'replica read')}, which may be stale"
             evidence["of_replicas"] = old
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -261,13 +265,19 @@ class EnoughJudged:
         judged = self._judgement.of(recorded)
         left = judged.unjudged.total()
         evidence: dict[str, Any] = {"written_keys": judged.written, "unjudged": judged.unjudged}
-        whys = ", ".join(f"{why} ({count})" for why, count in judged.unjudged.most_common(5))
+        whys = ", ".join(
+            f"{'existing data' if why == BEFORE else why} ({counted(count, 'key')})"
+            for why, count in judged.unjudged.most_common(5)
+        )
         if judged.written - left < JUDGED_LEAST * judged.written:
-            why = f"{left} of {judged.written} keys were not judged, for {whys}"
+            why = (
+                f"{left:,} of {judged.written:,} written keys could not be checked, because of "
+                f"{whys}"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        why = f"{judged.written - left} of {judged.written} written keys were judged"
-        return Verdict(valid=True, why=f"{why}, the others not, for {whys}" if left else why,
-                       evidence=evidence)  # fmt: skip
+        why = f"{judged.written - left:,} of {judged.written:,} written keys were checked"
+        why += f"; the rest could not be checked because of {whys}" if left else ""
+        return Verdict(valid=True, why=why, evidence=evidence)
 
 
 def _replaced(promotions: Promotions, write: Pair, shown: Pair) -> str:
@@ -294,16 +304,19 @@ def _unknown(judged: Judged) -> str | None:
     if judged.found.undecided:
         first = min(min(keys) for keys in judged.found.undecided)
         why = (
-            "more may be lost than was found"
+            "more writes may be lost than were found"
             if judged.found.lost
-            else "too many commands were under way at the same time"
+            else "too many commands were in flight at once"
         )
         return (
-            f"{len(judged.found.undecided)} groups of keys were not decided, such as that of "
-            f"{first.decode('utf-8', 'backslashreplace')}: {why}"
+            f"the search could not decide {counted(len(judged.found.undecided), 'group')} of "
+            f"related keys, including the key {first.decode('utf-8', 'backslashreplace')}: {why}"
         )
     if not judged.observed:
-        return "no command returned anything that another one had written"
+        return (
+            "no command read back data that the application had written, so there was nothing to "
+            "check"
+        )
     return None
 
 

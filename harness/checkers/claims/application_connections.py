@@ -19,6 +19,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 SLOW_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
@@ -93,25 +94,29 @@ class Interrupted:
         if back:
             longest = back[0]
             parts.append(
-                f"{len({each.connection for each in back})} of {len(writes)} connections could not "
-                f"write for a time, connection {longest.connection} for {longest.waited_s:.3f} s "
-                f"from {longest.from_s:.3f} s on"
+                f"{len({each.connection for each in back})} of {len(writes)} connections were "
+                "temporarily unable to write; the longest interruption lasted "
+                f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
+                f"{longest.from_s:.3f} s)"
             )
         answered = sorted(_answers(writes))
         hung = [each for each in never if _is_late(each, answered)]
         if hung:
             parts.append(
-                f"{len(hung)} got no answer any more while others did, connection "
-                f"{hung[0].connection} for {hung[0].waited_s:.3f} s"
+                f"{counted(len(hung), 'connection')} hung while others received replies "
+                f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
             )
         if left := len(never) - len(hung):
             last = max(each.from_s for each in never)
             went_on = answered and answered[-1] > last
             parts.append(
-                f"{left} ended without an answer to the last write, and "
-                + ("others took their place" if went_on else "nothing was written afterwards")
+                f"{counted(left, 'connection')} ended after a failed or unanswered write, and "
+                + ("other connections continued writing" if went_on else "no later write succeeded")
             )
-        why = "; ".join(parts) or f"none of {len(writes)} connections was interrupted"
+        why = (
+            "; ".join(parts)
+            or f"no interruptions on {counted(len(writes), 'connection')} that sent writes"
+        )
         evidence = {"interruptions": msgspec.to_builtins(found[:100])}
         return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
 
@@ -142,4 +147,8 @@ class SentAgain:
             verdict = findings.verdict({})
             verdict.judged, verdict.valid = False, UNKNOWN
             return verdict
-        return Verdict(valid=True, judged=False, why="no write without an answer came again")
+        why = (
+            "no retry of an unanswered write was found; only commands sent exactly twice are "
+            "examined"
+        )
+        return Verdict(valid=True, judged=False, why=why)

@@ -20,6 +20,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 INVENTED: Final = TYPES["application-value-never-written"]
@@ -60,15 +61,22 @@ class ValuesOfReplicas:
     def check(self, recorded: Recorded, /) -> Verdict:
         reads = [p for p in recorded.pairs if p.type == "ok" and not recorded.on_primary(p)]
         if not reads:
-            return Verdict(valid=True, why="no replica was asked", judged=False)
+            return Verdict(
+                valid=True, why="the application did not read from replicas", judged=False
+            )
         given, findings = _Given(recorded, self._model), Findings(recorded)
         judged = sum(self._judged(read, given, findings) for read in reads)
         evidence = {"reads": len(reads), "judged": judged}
         if findings:
             return findings.verdict(evidence)
-        why = f"{judged} of {len(reads)} reads of replicas showed values that had been written"
-        if judged < len(reads):
-            why += "; the others showed none that can be traced to a command"
+        why = f"no invented values in {counted(len(reads), 'replica read')}"
+        if not judged:
+            why = (
+                f"{counted(len(reads), 'replica read')} returned no value that this check can "
+                "compare with a recorded write"
+            )
+        elif judged < len(reads):
+            why += f"; {judged:,} of them could be compared with recorded writes"
         return Verdict(valid=True, why=why, evidence=evidence, judged=judged > 0)
 
     def _judged(self, read: Pair, given: _Given, findings: Findings) -> bool:

@@ -60,18 +60,21 @@ class Availability:
         worst = max(by_shard_s, key=lambda shard: (by_shard_s[shard], shard), default="")
         longest_s = max(overall_s, by_shard_s.get(worst, 0.0))
         where = f"in {worst} " if worst and longest_s > overall_s else ""
-        why = f"no write succeeded {where}for {longest_s:.3f} s"
+        why = f"the longest write outage {where}lasted {longest_s:.3f} s"
         if self._most_s is None:
             apart = _apart(writes, [began.time for began, _ in recorded.events.faults()])
             if apart:
-                why += f"; around a fault, two that succeeded were up to {apart / 1e9:.3f} s apart"
+                why += (
+                    "; the longest gap between successful writes around a fault was "
+                    f"{apart / 1e9:.3f} s"
+                )
             return Verdict(valid=True, judged=False, why=why)
         if longest_s > self._most_s:
-            why += f", more than the {self._most_s:g} s of --max-unavailable"
+            why += f", more than the {self._most_s:g} s that --max-unavailable allows"
         valid: Valid = longest_s <= self._most_s if writes else UNKNOWN
         if valid is True and "" in writes and CUT in _said(recorded):
             valid = UNKNOWN  # a shard that failed may be hidden by another one
-            why += "; but the slots are in too many pieces to tell the shard of each key"
+            why += "; the slot map is too fragmented to measure each shard separately"
         outages: dict[str, Any] = {"longest_outage_s": overall_s}
         if named := {shard: by_shard_s[shard] for shard in sorted(by_shard_s) if shard}:
             outages["longest_outage_s_by_shard"] = named
@@ -187,10 +190,13 @@ def _measured(recorded: Recorded, shard_of: Callable[[Pair], str]) -> Verdict:
             )
     share = _available(windows, begin, end)
     slowest = max((r["ms"] for r in recoveries if r["ms"] is not None), default=None)
-    count = f"{counted(len(windows), 'window')} of {GAP_NS / 1e9} s or longer"
-    why = f"primary available {share:.0%} of the time, {count} without a success"
+    outages = counted(len(windows), "outage") if windows else "no outage"
+    why = (
+        f"the primary was available {share:.0%} of the time, with {outages} of {GAP_NS / 1e9} s or "
+        "longer"
+    )
     if slowest is not None:
-        why += f"; the first success after a fault ended came {slowest:.0f} ms later at worst"
+        why += f"; operations succeeded again within {slowest:,.0f} ms after a fault ended"
     shards: dict[str, list[Pair]] = {}
     for p in pairs:
         shards.setdefault(shard_of(p), []).append(p)
@@ -243,8 +249,8 @@ def hardly_served(verdict: Verdict, *, faults: bool = False) -> str | None:
     share = min(shares.get(worst, 1.0), verdict.evidence.get("available", 1.0))
     if share >= MOST:
         return None
-    advice = "give it a longer --interval, or other faults" if faults else "see the servers' logs"
+    advice = "increase --interval or choose other faults" if faults else "see the server logs"
     return (
-        f"no primary {f'of {worst} ' if worst else ''}served clients for {1 - share:.0%} of the "
-        f"time, so this run tested little: {advice}"
+        f"{worst or 'the database'} had no available primary for {1 - share:.0%} of the time, so "
+        f"this run tested little: {advice}"
     )

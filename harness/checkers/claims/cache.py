@@ -26,6 +26,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, TrafficSeen
 from harness.history.operations import NO_REPLY, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 STALE: Final = TYPES["cache-stale-value"]
@@ -143,15 +144,19 @@ class FreshCache:
                 _report(findings, call, read, write, sign)
         evidence = {**counts, "replaced": len(replaced - {-1}), "longest_s": longest_ns / 1e9}
         if findings:
-            return findings.verdict(evidence, f"of {counts['cached']} answers of a cache: ")
+            return findings.verdict(evidence, f"in {counted(counts['cached'], 'cache hit')}, ")
         if min(counts["cached"], evidence["replaced"]) < FEWEST:
-            why = f"a cache gave {counts['cached']} answers, of {evidence['replaced']} values that "
-            why += "were replaced: too few; the driver needs a client-side cache"
-            why = why if whole else "not all that the driver sent was recorded"
+            why = (
+                f"too little caching to check: {counted(counts['cached'], 'cache hit')} on "
+                f"{counted(evidence['replaced'], 'overwritten value')}; enable client-side caching "
+                "in the driver"
+            )
+            why = why if whole else "some of the driver's traffic was not recorded"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"none of {counts['cached']} answers of a cache came after its invalidation; the "
-            f"stalest came {seconds(longest_ns)} after a later write"
+            f"none of {counts['cached']:,} client-side cache hits returned a value after its "
+            f"invalidation; the stalest hit came {seconds(longest_ns)} after the key was "
+            "overwritten"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 

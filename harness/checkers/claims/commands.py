@@ -167,7 +167,11 @@ class UnlikeTheModel:
             )
         if findings:
             return as_unknown(findings.verdict({}), self._linearizable.unchecked, "operation")
-        return Verdict(valid=True, judged=False, why="no reply had to be left out")
+        return Verdict(
+            valid=True,
+            judged=False,
+            why="every reply has a form that the model of this server version knows",
+        )
 
 
 def effects_of(recorded: Recorded, model: ServerModel) -> dict[str, int]:

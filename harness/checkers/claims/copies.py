@@ -10,6 +10,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.events import Compared
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted, replicas_match
 from harness.violations import TYPES
 
 DIFFER = TYPES["replica-diverged"]
@@ -23,7 +24,11 @@ class SameCopies:
         shards = recorded.events.of(Compared)
         if not shards:
             compares = recorded.record is not None and recorded.record.compares
-            why = "the nodes were not compared" if compares else "there was nothing to compare"
+            why = (
+                "replicas were not compared with the primary"
+                if compares
+                else "this run does not compare replicas with the primary"
+            )
             return Verdict(valid=UNKNOWN, judged=compares, why=why)
         findings = Findings(recorded)
         for event in shards:
@@ -46,20 +51,26 @@ class SameCopies:
         if errors:
             return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
         if not replicas and any(event.what.gone for event in shards):
-            why = "there was nothing to compare: no replica is left"
+            why = "no replica was left to compare with the primary"
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         if not held:
-            why = "the primary held none of the run's keys when the nodes were compared"
+            why = (
+                "the primary had none of this run's keys at the end, so comparing it with its "
+                "replicas proves nothing"
+            )
             tidied = bool(recorded.events.of(TrafficSeen))  # an application may leave nothing
             return Verdict(valid=UNKNOWN, judged=not tidied, why=why, evidence=evidence)
         why = (
-            f"{', '.join(replicas)} hold{'s' if len(replicas) == 1 else ''} what the primary "
-            f"holds: {held} key{'s'[held == 1 :]}, with values and deadlines"
+            f"{replicas_match(replicas)} the primary on {counted(held, 'key')}, including expiry "
+            "times"
         )
         late = sum(event.what.late for event in shards)
         if late:
             longest = max(event.what.late_ms for event in shards) / 1000
-            why += f"; {late} copies live longer, by up to {longest:.1f} s: {RELATIVE}"
+            why += (
+                f"; {counted(late, 'key expires', 'keys expire')} up to {longest:.1f} s later on a "
+                f"replica: {RELATIVE}"
+            )
         return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
 
 
@@ -73,10 +84,16 @@ class SameConsumers:
         groups, count = (sum(s.groups for s in shards), sum(s.consumers_count for s in shards))
         evidence = {"groups": groups, "differing": count}
         if not count:
-            why = f"replicas know the consumers of all {groups} groups"
+            why = (
+                "replicas list the same consumers as the primary in "
+                f"{counted(groups, 'consumer group')}"
+            )
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
-        why = f"{count} copies of streams have other consumers than the primary"
+        why = (
+            "replicas list different consumers than the primary for "
+            f"{counted(count, 'stream copy', 'stream copies')}"
+        )
         for told in [each for shard in shards for each in shard.consumers][:1]:
-            why += f": key {told.key}: {told.node} knows {told.at_node}, and {told.primary}, "
-            why += f"the primary, {told.at_primary}"
+            why += f": key {told.key}: {told.node} lists {told.at_node}, but "
+            why += f"the primary {told.primary} lists {told.at_primary}"
         return Verdict(valid=False, judged=False, why=why, evidence=evidence)

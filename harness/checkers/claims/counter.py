@@ -10,6 +10,7 @@ from harness.checkers.claims.findings import Findings, at_node, process_of, seco
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 LOW = TYPES["increments-lost"]
@@ -28,7 +29,7 @@ class _Seen:
     by: int
 
     def words(self) -> str:
-        did = f"added {self.by} and was answered" if self.by else "read"
+        did = f"added {self.by} and got" if self.by else "read"
         assert self.pair.done is not None
         return (
             f"{process_of(self.pair)} {did} {self.value}{at_node(self.pair)} at "
@@ -108,19 +109,22 @@ class CounterAccounting:
                 )
             return findings.verdict(evidence)
         if final is None:
-            return Verdict(valid=UNKNOWN, why="the final reads did not happen", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+            )
         if unread:
-            why = f"{len(unread)} keys were not read at the end"
+            why = f"the final reads missed {counted(len(unread), 'key')}"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not acknowledged:
-            return Verdict(valid=UNKNOWN, why="no add was acknowledged", evidence=evidence)
+            return Verdict(valid=UNKNOWN, why="no increment was acknowledged", evidence=evidence)
         return Verdict(
             valid=True,
             evidence=evidence,
             why=(
-                f"{seen} sums of {len(sums)} counters lie within their bounds; the final ones add "
-                f"up to {evidence['final']}: {evidence['acknowledged']} were acknowledged, "
-                f"{evidence['possible']} asked for"
+                f"all {seen:,} values read from {counted(len(sums), 'counter')} are within "
+                f"bounds; the final total is {evidence['final']:,}, between the "
+                f"{evidence['acknowledged']:,} acknowledged and the {evidence['possible']:,} "
+                "attempted"
             ),
         )
 

@@ -93,7 +93,7 @@ class Coverage:
             told = "; ".join(missing)
             missing += [why for why in _crash_of_a_client(recorded) if why not in told]
             return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
-        why = f"{ok} operations succeeded"
+        why = f"{counted(ok, 'operation')} succeeded"
         if faults:
             why += "; " + ", ".join(
                 f"{c.effective} of {c.injected} {named(kind, self._tested)} faults had an effect"
@@ -106,11 +106,17 @@ class Coverage:
     ) -> Iterator[str]:
         if ok < self._least_ok:
             why = why_no_more(recorded.pairs)
-            yield f"only {ok} operations succeeded, {self._least_ok} are required: {why}"
+            yield (
+                f"only {counted(ok, 'operation')} succeeded, but --require-ok is {self._least_ok}: "
+                f"{why}"
+            )
         for kind, least in self._least_faults.items():
             effective = faults.get(kind, FaultCount()).effective
             if effective < least:
-                yield f"only {effective} {kind} faults had an effect, {least} are required"
+                yield (
+                    f"only {counted(effective, f'{kind} fault')} had an effect, but "
+                    f"--require-fault asks for {least}"
+                )
 
     def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
         final = recorded.final_index
@@ -122,9 +128,12 @@ class Coverage:
             if succeeded < needed:
                 why = why_no_more([p for p in tried if p.invoke.f == f])
                 why = "" if CRASHED in why else f": {why}"  # a crash is told once, in the end
-                are = "is" if needed == 1 else "are"
-                count = f"only {counted(succeeded, f'{f} operation')}" if succeeded else f"no {f}"
-                rare.setdefault(why, []).append(f"{count} succeeded, {needed} {are} needed")
+                count = (
+                    f"only {counted(succeeded, f'{f} operation')}"
+                    if succeeded
+                    else f"no {f} operation"
+                )
+                rare.setdefault(why, []).append(f"{count} succeeded (a verdict needs {needed})")
         for why, kinds in rare.items():
             yield f"{', '.join(kinds)}{why}"
 
@@ -139,7 +148,7 @@ class Coverage:
                 more = f", {count.skipped} skipped" if count.skipped else ""
                 more += f", {count.failed} failed" if count.failed else ""
                 why = _why_without_effect(kind, count, recorded)
-                yield f"{kind} had no effect ({count.injected} injected{more}){why}"
+                yield (f"the fault {kind} had no effect ({count.injected} injected{more}){why}")
 
     def _missing_at_the_end(self, recorded: Recorded) -> Iterator[str]:
         final = recorded.final_index
@@ -149,7 +158,7 @@ class Coverage:
             unread = _unread(recorded, final)
             if unread:
                 reads = [p for p in recorded.pairs if p.invoke.index >= final]
-                yield f"{len(unread)} keys were not read at the end: {why_no_more(reads)}"
+                yield f"the final reads missed {counted(len(unread), 'key')}: {why_no_more(reads)}"
         if not recorded.events.of(Ended):
             yield "the run did not complete"
 
@@ -158,16 +167,16 @@ def why_no_more(pairs: Sequence[Pair]) -> str:
     """Return how most of those operations ended that did not succeed. Errors that differ in numbers
     only, as those of ports, are one."""
     reasons = [
-        "no answer until the run ended" if p.done is None else p.done.error or "its outcome is open"
+        "no reply before the run ended" if p.done is None else p.done.error or "unknown outcome"
         for p in pairs
         if p.type != "ok"
     ]
     if not reasons:
-        return "no more were tried: give a longer --time-limit, or a higher --rate"
+        return "no more were attempted; increase --time-limit or --rate"
     alike = Counter(_NUMBER.sub("0", reason) for reason in reasons)
     most, count = alike.most_common(1)[0]
     example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == most)
-    return f"{count} of {len(pairs)} ended with: {example}"
+    return f"{count:,} of {len(pairs):,} attempts ended with: {example}"
 
 
 def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str:
@@ -179,7 +188,10 @@ def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str
     reasons += [began.error for began, _ in faults]
     reasons += [e.error for e in recorded.events.of(FaultEnded) if e.what.fault == kind]
     if not faults and recorded.events.of(ApplicationEnded):
-        return ": the application ended before one began: repeat it, as with --for 60s"
+        return (
+            ": the application exited before the first fault; keep it running longer, for example "
+            "with --for 60s"
+        )
     return next((f": {reason}" for reason in reversed(reasons) if reason), "")
 
 
@@ -194,7 +206,7 @@ def _crash_of_a_client(recorded: Recorded) -> Iterator[str]:
 def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
     for event in recorded.events.of(Settled):
         if event.error is not None:
-            yield f"the nodes did not settle after healing: {event.error}"
+            yield f"the database did not recover after the faults were healed: {event.error}"
     damaged = {
         began.what.did.get("process") or began.what.did.get("node")
         for began, healed in recorded.events.faults()

@@ -68,14 +68,23 @@ class Crashes:
             return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(open_questions)))
         exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
         if exited:  # `coverage` has the details
-            why = f"no crash explains the exit of {listed(list(dict.fromkeys(exited)))}"
+            why = (
+                f"{listed(list(dict.fromkeys(exited)))} exited unexpectedly, but neither the log "
+                "nor the exit code shows a crash"
+            )
             return Verdict(valid=UNKNOWN, why=why)
         if recorded.record is None or recorded.record.environment.environment == "external":
-            why = "the exits and logs of these servers are not available"
+            why = (
+                "crashes cannot be detected, because the exit codes and logs of these servers are "
+                "not available"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         if not recorded.events.of(Ended):
-            return Verdict(valid=UNKNOWN, why="the run ended before exits and logs were inspected")
-        return Verdict(valid=True, why="no process crashed")
+            return Verdict(
+                valid=UNKNOWN,
+                why="the run ended before exit codes and logs were checked for crashes",
+            )
+        return Verdict(valid=True, why="no server process crashed")
 
 
 def crashes_of(recorded: Recorded) -> list[Crashed]:
@@ -130,7 +139,7 @@ def explanation(crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a crash is no violation, as when an injected fault may have caused it; None if it
     is one."""
     if crash.kind == "data" and _has_served(crash, recorded):
-        return "it had served clients since its start, so it had loaded its data"
+        return "it had served clients since it started, so it did not fail to load its data"
     for began, ended in recorded.events.faults():
         skipped = began.what.skipped is not None  # a failed injection may have done its harm
         if skipped or (crash.until is not None and began.time > crash.until):
@@ -171,15 +180,15 @@ def _permits(
     # Without a line of the log, as in runs of earlier releases, an abort may be such a panic.
     may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
     if "fails" in did and same_start and (gave_up or may_have_given_up):
-        return f"{kind} permits a server to stop when it can't write"
+        return f"a server may exit under {kind} faults when it cannot write"
     if promise is None:
         if may_have_loaded or (active and (alters_data or kind.startswith("clock-"))):
-            return f"the target does not describe its behavior under {kind}"
+            return f"the target does not specify its behavior under {kind} faults"
     elif not promise.binds:
         if may_have_loaded or not alters_data:
-            return f"nothing is promised under {kind}"
+            return f"the target guarantees nothing under {kind} faults"
     elif crash.kind == "data" and ("file" in did or ("fails" in did and active)):
-        return f"{kind} permits that"
+        return f"a server may refuse to load its data under {kind} faults"
     return None
 
 
@@ -200,5 +209,5 @@ def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
         if ended.what.fault not in asked.under:
             yield (
                 f"{ended.what.effect.get('node')} exited under {ended.what.fault}, and the target "
-                "does not describe its behavior under that fault"
+                "does not specify its behavior under that fault"
             )

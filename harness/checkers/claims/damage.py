@@ -34,7 +34,7 @@ class UnexplainedDamage:
             return findings.verdict({})
         alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
         if not alarms:
-            why = "no process found its data damaged"
+            why = "no server process reported corrupt data"
             return Verdict(valid=True, judged=False, why=why)
         explained = sorted(
             {
@@ -44,7 +44,10 @@ class UnexplainedDamage:
             }
         )
         if explained:
-            why = f"data was found damaged, which {', '.join(explained)} may explain"
+            why = (
+                "a server process reported corrupt data, which the injected faults "
+                f"({', '.join(explained)}) may explain"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         for event in alarms:
             alarm = event.what

@@ -15,6 +15,7 @@ from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 AGAIN = TYPES["entry-pending-again"]
@@ -60,9 +61,15 @@ class PendingEntries:
         if findings:
             return findings.verdict(evidence)
         if not claimed:
-            why = "nobody claimed an entry of another consumer"
+            why = (
+                "no consumer claimed a stream entry from another consumer, so ownership changes "
+                "were not tested"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        why = f"{len(entries)} entries were pending for whom they belonged to, {claimed} claimed"
+        why = (
+            f"{counted(len(entries), 'stream entry was', 'stream entries were')} pending for the "
+            f"correct consumer, including {claimed:,} claimed by another consumer"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
@@ -93,7 +100,7 @@ class PendingEntries:
         for p in sorted(pairs, key=lambda p: p.invoke.index):
             if p.invoke.f == "pop":
                 consumer = self._holder(p.invoke.how or "")
-                what = "got it" if consumer else "got it with NOACK"
+                what = "received it" if consumer else "received it with NOACK"
                 changes.append(_Change(p, consumer, times, what))
             elif p.invoke.f == "claim":
                 times += 1

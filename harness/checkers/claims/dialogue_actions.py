@@ -102,7 +102,9 @@ class _Line:
             return
         elif step.script:
             if error is not None:
-                raise Impossible(at, "an array: its calls catch their errors")
+                raise Impossible(
+                    at, "an array, because the script catches the errors of its commands"
+                )
             self._add(action._replace(is_script=True), step.commands, _of_script(its.reply))
         else:
             self._add(action, step.commands, {"of": [its.reply]})
@@ -115,7 +117,7 @@ class _Line:
             self.actions.append(action._replace(kind="unwatch"))
         elif self._is_aborted:
             if action.answered is not None:
-                raise Impossible(action.step, "EXECABORT, as a command was not queued")
+                raise Impossible(action.step, "EXECABORT, because a command failed to queue")
         elif reply is None and action.answered is not None:
             self.actions.append(action._replace(kind="nil"))
         else:

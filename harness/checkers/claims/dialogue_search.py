@@ -152,7 +152,7 @@ class Search:
             elif guard.state != TOUCHED or action.answered is None:
                 yield from self._executed(_guarded(before, line, Guard()), at, action)
             else:
-                self._expect(action, "nil, as a watched key was changed")
+                self._expect(action, "nil, because a watched key was modified")
 
     def _expect(self, action: Action, reply: Any) -> None:
         self.expected.setdefault(action.step, {})[reply] = None

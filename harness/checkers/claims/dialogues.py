@@ -24,6 +24,7 @@ from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, Heard, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 WRONG: Final = TYPES["dialogue-contradiction"]
@@ -79,11 +80,18 @@ class ExplainedDialogues:
             return findings.verdict(evidence)
         unchecked = unchecked_after_writes(self.unchecked, "dialogue")
         if not wrote or hard * 100 > (judged + hard) * HARD_PERCENT:
-            why = f"{hard} dialogues had too many orders" if hard else "no dialogue had a write"
+            why = (
+                f"{counted(hard, 'multi-connection dialogue')} had too many interleavings to check"
+                if hard
+                else "no multi-connection dialogue contained an acknowledged write"
+            )
             why = unchecked if self.unchecked and not hard else why
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
-        why = f"one server could have given the {replies} replies of {judged} dialogues"
-        why += f"; {hard} more had too many orders" if hard else ""
+        why = (
+            f"all {replies:,} replies in {counted(judged, 'multi-connection dialogue')} are "
+            "consistent with a single server"
+        )
+        why += f"; {hard:,} more had too many interleavings to check" if hard else ""
         why += f"; {unchecked}" if self.unchecked else ""
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -97,7 +105,8 @@ class UnlikeInDialogues:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         if not self._dialogues.unlike:
-            return Verdict(valid=True, judged=False, why="no reply had to be left out")
+            why = "every reply has a form that the model of this server version knows"
+            return Verdict(valid=True, judged=False, why=why)
         return as_unknown(self._dialogues.unlike.verdict({}), self._dialogues.unchecked, "dialogue")
 
 

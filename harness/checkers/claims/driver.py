@@ -21,6 +21,7 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 TWICE: Final = TYPES["call-applied-twice"]
@@ -125,7 +126,7 @@ def _attempt(sent: Pair) -> str:
 
 
 def _answer(sent: Pair) -> str:
-    return f"answered {answer(sent)}" if is_answered(sent) else "no answer"
+    return f"reply: {answer(sent)}" if is_answered(sent) else "no reply"
 
 
 def _verdict(
@@ -134,21 +135,28 @@ def _verdict(
     """Return the verdict. `perhaps`: a call that may have been done twice, if there is one."""
     evidence: dict[str, Any] = dict(counts)
     if findings:
-        return findings.verdict(evidence, f"of {counts['calls']} calls: ")
+        return findings.verdict(evidence, f"in {counted(counts['calls'], 'driver call')}, ")
     if not counts["calls"] or not whole:
-        why = "no call was recorded" if whole else "not all that the driver sent was recorded"
+        why = (
+            "no driver call was recorded"
+            if whole
+            else "some of the driver's traffic was not recorded"
+        )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
     if perhaps is not None:
         why = (
-            f"calls that may have taken effect twice, or unknown to their caller: "
-            f"{counts['perhaps_twice']}, such as {_told(perhaps)} at {seconds(perhaps.called)}"
+            f"{counted(counts['perhaps_twice'], 'driver call')} may have taken effect twice, or "
+            f"without the caller's knowledge, such as {_told(perhaps)} at {seconds(perhaps.called)}"
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    why = f"none of {counts['calls']} calls took effect twice"
+    why = f"none of {counts['calls']:,} driver calls took effect twice"
     if counts["sent_again"]:
-        why += f"; sent again: {counts['sent_again']}"
+        why += f"; the driver retried {counts['sent_again']:,}"
     if counts["failed_but_done"]:
-        why += f"; failed, but done: {counts['failed_but_done']} of {counts['failed']}"
+        why += (
+            f"; {counts['failed_but_done']:,} of {counts['failed']:,} calls that returned an error "
+            "still took effect"
+        )
     return Verdict(valid=True, why=why, evidence=evidence)
 
 
@@ -192,16 +200,18 @@ class CallersBack:
         parts = []
         if longest is not None:
             parts.append(
-                f"{len({each.caller for _, each in back})} of {callers} callers got no answer for "
-                f"a time, caller {longest.caller} for {seconds(longest_ns)} from "
-                f"{seconds(longest.since)} on"
+                f"{len({each.caller for _, each in back})} of {callers} callers temporarily got "
+                f"no successful reply; the longest interruption lasted {seconds(longest_ns)} "
+                f"(caller {longest.caller}, starting at {seconds(longest.since)})"
             )
         if never:
-            parts.append(f"{len(never)} never got one again")
+            parts.append(f"{counted(len(never), 'caller')} never recovered")
         if errors:
             ((most, _),) = errors.most_common(1)
-            parts.append(f"{errors.total()} calls failed, most with {most[:ERROR]}")
-        why = "; ".join(parts) or f"all {callers} callers were always answered"
+            parts.append(
+                f"{counted(errors.total(), 'call')} failed, most often with {most[:ERROR]}"
+            )
+        why = "; ".join(parts) or f"none of the driver's {callers} callers was interrupted"
         evidence = {
             "longest_s": longest_ns / 1e9, "never": never, "errors": dict(errors.most_common(5)),
         }  # fmt: skip

@@ -13,6 +13,7 @@ from msgspec import structs
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Evicted
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 
 def excused(
@@ -21,8 +22,8 @@ def excused(
     """Return the verdicts of the claims with those that evictions may explain as unknown.
     `about_data`: the claims that a missing key may break."""
     told = "; ".join(
-        f"{event.what.node} evicted {event.what.keys} keys, as its maxmemory-policy "
-        f"{event.what.policy} tells it to"
+        f"{event.what.node} evicted {counted(event.what.keys, 'key')} under maxmemory-policy "
+        f"{event.what.policy}"
         for event in recorded.events.of(Evicted)
     )
     if not told:
@@ -35,7 +36,9 @@ def doubted(
 ) -> dict[str, Verdict]:
     """Return the verdicts with those about data that something else may explain as unknown."""
     return {
-        name: structs.replace(v, valid=UNKNOWN, why=f"{why}, which may explain this: {v.why}")
+        name: structs.replace(
+            v, valid=UNKNOWN, why=f"{why}, which may explain this anomaly: {v.why}"
+        )
         if name in about_data and v.valid is False
         else v
         for name, v in claims.items()

@@ -27,16 +27,16 @@ class ExitCode:
             why = _sentence(event.what) + (f": {said}" if said else "")
             evidence = msgspec.to_builtins(event.what)
             return Verdict(valid=True, why=why, evidence=evidence, judged=False)
-        return Verdict(valid=UNKNOWN, why="how it ended is not recorded", judged=False)
+        return Verdict(valid=UNKNOWN, why="the application's exit was not recorded", judged=False)
 
 
 def _sentence(ended: ApplicationEnded) -> str:
     after = f"{ended.seconds:g} s"
     if ended.code is None:
-        return f"it was stopped after {after}, and had not ended by itself"
+        return f"the application was still running after {after} and was stopped"
     if ended.runs == 1 and not ended.stopped:
-        return f"{_code(ended.code)} after {after}"
-    times = f"{ended.failed} of {ended.runs} runs failed in {after}"
+        return f"the application ended with {_code(ended.code)} after {after}"
+    times = f"{ended.failed} of {ended.runs} runs of the application failed in {after}"
     return f"{times}, the first with {_code(ended.code)}" if ended.failed else times
 
 

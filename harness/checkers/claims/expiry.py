@@ -23,8 +23,8 @@ from harness.history.recorded import Recorded
 from harness.models.base import Model
 
 RELATIVE: Final = (
-    "before Redis 7.0 a replica gets the time to live and not the deadline, so one that gets it "
-    "late keeps the key for longer, also as the next primary"
+    "before Redis 7.0, replicas receive a relative TTL instead of the expiry time, so a lagging "
+    "replica keeps the key longer, even after its promotion"
 )
 DEFAULT_ERROR_MS: Final = 10  # of a history without a record
 SCALE: Final = 1 << 22  # positions from one operation to the next: room for the expiries

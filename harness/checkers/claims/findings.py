@@ -35,7 +35,7 @@ __all__ = [
 TOLD_MAX = 20  # violations that are told; of more, only their number
 FAULTS_MAX = 6  # in the table of one violation
 WHAT_MAX = 300  # characters about one of them
-OUTCOMES = {"ok": "answered", "fail": "failed", "info": "outcome unknown"}
+OUTCOMES = {"ok": "succeeded", "fail": "failed", "info": "outcome unknown"}
 
 
 class Row(msgspec.Struct, kw_only=True):

@@ -22,4 +22,8 @@ class Invariants:
             findings.report(BROKEN, nodes=[broken.process], time=event.time, invariant=broken.what)
         if findings:
             return findings.verdict({})
-        return Verdict(valid=True, judged=False, why="no process found an invariant broken")
+        return Verdict(
+            valid=True,
+            judged=False,
+            why="no server process reported a violation of its internal invariants",
+        )

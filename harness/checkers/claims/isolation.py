@@ -21,7 +21,12 @@ class StrongestLevel:
         limits = levels.limits()
         evidence = {**limits._asdict(), "anomalies": levels.anomalies}
         if limits.holds == [STRONGEST]:
-            return Verdict(valid=True, judged=False, why=f"{STRONGEST} held", evidence=evidence)
+            return Verdict(
+                valid=True,
+                judged=False,
+                why=f"the transactions satisfy {STRONGEST}",
+                evidence=evidence,
+            )
         why = levels.named(STRONGEST).why
         told = limits.told(STRONGEST)
         return Verdict(valid=False, judged=False, why=f"{told}; {why}", evidence=evidence)

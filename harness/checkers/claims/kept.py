@@ -15,6 +15,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 MISSING = TYPES["held-element-lost"]
@@ -65,12 +66,22 @@ class KeptElements:
         if findings:
             return findings.verdict(evidence)
         if found["unread"] and asked:
-            why = f"what is kept of {found['unread']} queues was not read at the end"
+            why = (
+                "the final reads missed the in-progress elements of "
+                f"{counted(found['unread'], 'queue')}"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not found["kept"]:
-            why = "no element was kept" if asked else "nobody asked which elements are kept"
+            why = (
+                "no element remained in a processing list or pending for a consumer"
+                if asked
+                else "processing lists and pending entries were not read"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        why = f"{found['kept']} elements are kept once, in order, as they were taken"
+        why = (
+            f"all {found['kept']:,} delivered but unacknowledged elements are retained exactly "
+            "once, in delivery order"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
@@ -234,6 +245,6 @@ class _Queue:
                 last[who] = element, pop
 
     def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
-        rows = [*involved, (self._read, f"read {len(self.kept)} elements that are kept")]
+        rows = [*involved, (self._read, f"read {len(self.kept)} in-progress elements")]
         fields.setdefault("wrong", self._read)
         self._findings.report(type, rows, key=self._key, **fields)

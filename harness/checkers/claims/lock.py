@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from harness.checkers.claims.expiry import ClockErrors, check_expiring, deadline_of
 from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.lease import Lease
 from harness.violations import TYPES, ViolationType
 
@@ -17,6 +18,9 @@ NOT_GREATER = TYPES["token-not-increasing"]
 TWICE = TYPES["token-granted-twice"]
 FORGOTTEN = TYPES["grant-forgotten"]
 HELD = TYPES["lock-held-twice"]
+
+
+NO_SUCCESSOR: Final = "no lock was acquired more than once, so there were no grants to compare"
 
 
 class Grant(NamedTuple):
@@ -82,15 +86,18 @@ class FencingTokens:
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count}
         if findings:
-            return findings.verdict(evidence, f"of {count} grants: ")
+            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
         if final is None:
-            return Verdict(valid=UNKNOWN, why="the final reads did not happen", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+            )
         if not any(len(of_lock) > 1 for of_lock in grants.values()):
-            why = "no lock was granted twice"
+            why = NO_SUCCESSOR
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if any(lock not in final for lock in grants):
-            return Verdict(valid=UNKNOWN, why="a lock was not read at the end", evidence=evidence)
-        return Verdict(valid=True, why=f"the tokens of {count} grants increase", evidence=evidence)
+            return Verdict(valid=UNKNOWN, why="the final reads missed a lock", evidence=evidence)
+        why = f"fencing tokens increased monotonically across {count:,} lock grants"
+        return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
     def _check_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
@@ -151,21 +158,26 @@ class Exclusion:
         count = sum(map(len, grants.values()))
         evidence: dict[str, Any] = {"grants": count, "compared": compared}
         if findings:
-            return findings.verdict(evidence, f"of {count} grants: ")
+            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
         certain = any(
             deadline_of(g.pair, self._lease_ms, clocks).earliest > g.pair.invoke.time
             for of_lock in grants.values()
             for g in of_lock
         )
         if not any(len(of_lock) > 1 for of_lock in grants.values()) or not certain:
-            why = "no lock was granted twice" if certain else (
-                "clocks may err by more than a lease lasts"
-            )  # fmt: skip
+            why = (
+                NO_SUCCESSOR
+                if certain
+                else (
+                    "the possible clock error exceeds the lock's lease, so mutual exclusion "
+                    "cannot be checked"
+                )
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         return Verdict(
             valid=True,
             evidence=evidence,
-            why=f"none of {count} grants was made while another owner's lease lasted",
+            why=f"none of {count:,} lock grants overlapped another owner's lease",
         )
 
 

@@ -19,6 +19,7 @@ from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogRead
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.transactions import in_group
 from harness.violations import TYPES, ViolationType
 
@@ -73,11 +74,13 @@ class LogAudit:
         log = [entry for event in recorded.events.of(LogRead) for entry in event.what.entries]
         found = recorded.events.of(Digests)
         if not found:
-            return Verdict(valid=UNKNOWN, why="the log was not read at the end")
+            return Verdict(
+                valid=UNKNOWN, why="the transaction log was not read at the end of the run"
+            )
         shards = [event.what for event in found]
         failed = [digests.error for digests in shards if digests.error is not None]
         if failed:
-            return Verdict(valid=UNKNOWN, why=f"the log was not read: {failed[0]}")
+            return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
         entries = [
             [tuple(str(word) for word in effect[:ID_WORDS]) for effect in effects]
             for _, effects in log
@@ -87,7 +90,7 @@ class LogAudit:
         examples = self._wrong(findings, recorded, logged)
         examples += self._split(findings, recorded, entries)
         self._early(findings, recorded)
-        problems = [f"{n} {what}" for what, n in findings.counts.items()]
+        problems = findings.summary()
         wrong = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
         differing = [what for digests in shards for what in self._differing(digests, damaged)]
@@ -108,21 +111,21 @@ class LogAudit:
         for digests in shards:
             unread = [az for az, entries in digests.copies.items() if not entries]
             if unread or (len(digests.copies) > 1 and not digests.compared):
-                source = ", ".join(unread) if unread else "more than one copy of the log"
-                why = f"no entry was read from {source}"
+                source = ", ".join(unread) if unread else "more than one log replica"
+                why = f"no transaction log entry was read from {source}"
                 return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
-        agree = f"{checked} writes agree with the {evidence['entries']} entries of the log"
-        if not checked:  # the workload does not say what its writes leave there
-            agree = f"the log has {evidence['entries']} entries"
-        return Verdict(
-            valid=True,
-            evidence=evidence,
-            why=f"{agree}; "
-            f"{sum(len(digests.nodes) for digests in shards)} nodes"
-            + (f" and {n} snapshots" if (n := sum(len(d.snapshots) for d in shards)) else "")
-            + " have the digest of its replay",
+        agree = (
+            f"{checked:,} writes agree with the {evidence['entries']:,} entries of the transaction "
+            "log"
         )
+        if not checked:  # the workload does not say what its writes leave there
+            agree = f"the transaction log has {evidence['entries']:,} entries"
+        holders = counted(sum(len(digests.nodes) for digests in shards), "node")
+        if snapshots := sum(len(digests.snapshots) for digests in shards):
+            holders += f" and {counted(snapshots, 'snapshot')}"
+        why = f"{agree}; replaying the log reproduces the data of {holders}"
+        return Verdict(valid=True, why=why, evidence=evidence)
 
     def _wrong(
         self, findings: Findings, recorded: Recorded, logged: Counter[tuple[str, ...]]
@@ -217,7 +220,9 @@ class LogAudit:
         }
         problems = [f"{holder} {_unlike(holder, digests) or why}" for holder, why in wrong.items()]
         if digests.differing:
-            problems.append(f"the copies of the log differ: {'; '.join(digests.differing)}")
+            problems.append(
+                f"the replicas of the transaction log differ: {'; '.join(digests.differing)}"
+            )
         problems += digests.moved_wrong
         return problems
 
@@ -263,8 +268,8 @@ def _unlike(holder: str, digests: Digests) -> str | None:
         return None
     number = digests.unlike[holder]
     among = "1 key," if number == 1 else f"{number} keys, such as"
-    return f"differs from a replay of the log in {among} {_differs(told)}"
+    return f"differs from a replay of the transaction log in {among} {_differs(told)}"
 
 
 def _differs(key: DifferentKey) -> str:
-    return f"{key.key}: it has {key.held}, the log {key.logged}"
+    return f"{key.key}: it has {key.held}, but the log has {key.logged}"

@@ -52,7 +52,9 @@ class LossInSeconds:
         judged = self._most_s is not None
         kept, keys = self._read_at_the_end(recorded)
         if not keys:
-            return Verdict(valid=UNKNOWN, judged=judged, why="the final reads did not happen")
+            return Verdict(
+                valid=UNKNOWN, judged=judged, why="the run has no final reads to check against"
+            )
         inserted = {
             p.invoke.index: effects[0]
             for p in recorded.primary_pairs
@@ -62,7 +64,7 @@ class LossInSeconds:
         writes.sort(key=_acknowledged)
         stayed = [inserted[p.invoke.index] in kept for p in writes]
         if all(stayed):
-            why = f"none of {len(writes)} acknowledged writes is lost"
+            why = f"none of {len(writes):,} acknowledged writes is lost"
             return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
         findings = Findings(recorded)
         terms = _Terms(recorded, writes, stayed)
@@ -74,22 +76,25 @@ class LossInSeconds:
         span = (
             f"up to {worst.seconds:.3f} s" if worst.successor else f"{worst.seconds:.3f} s or more"
         )
-        lost = f"{stayed.count(False)} of {len(writes)} acknowledged writes are lost"
-        why = f"{lost}: {span} passed from the first of them until the next primary wrote"
+        lost = f"{stayed.count(False):,} of {len(writes):,} acknowledged writes are lost"
+        why = (
+            f"{lost}, in a window of {span} between the first lost write and the next primary's "
+            "first write"
+        )
         if worst.successor == worst.node:
             cause = " before a restart"
             if not terms.was_restarted(worst.node):  # as after a fault of the user's
                 cause = f", without a known restart of {worst.node}"
-            why = f"{lost}: those of {span}{cause}"
+            why = f"{lost}, in a window of {span}{cause}"
         valid: Valid = False
         if self._most_s is not None:
             if worst.seconds > self._most_s or not self._most_s:
-                why += f": --max-loss allows {self._most_s:g} s"
+                why += f"; --max-loss allows {self._most_s:g} s"
             elif all(loss.successor for loss in losses):
                 valid = True
             else:
                 valid = UNKNOWN
-                why += ": no other primary wrote after them"
+                why += "; no other primary wrote afterwards, so the end of the window is unknown"
         evidence = {"losses": msgspec.to_builtins(losses), **findings.evidence()}
         return Verdict(valid=valid, judged=judged, why=why, evidence=evidence)
 
@@ -191,13 +196,13 @@ def _noted(lost: Sequence[Pair], successor: Pair | None, findings: Findings, *, 
     """Return one loss, and note it with its oldest and newest write. `back`: see `came_back`."""
     oldest, newest = lost[0], lost[-1]
     begin, end = _acknowledged(oldest), _acknowledged(newest)
-    involved = {id(newest): (newest, "the newest that is lost")}
-    involved[id(oldest)] = oldest, "the oldest that is lost"
+    involved = {id(newest): (newest, "the last lost write")}
+    involved[id(oldest)] = oldest, "the first lost write"
     until = end
     if successor is not None:
         first = _acknowledged(successor)
         until = end if _node(successor) == _node(oldest) else max(end, first)
-        involved[id(successor)] = successor, "the first of the next primary"
+        involved[id(successor)] = successor, "the next primary's first write"
     findings.report(
         TYPES["loss-window"], involved.values(), lost=lost, writes=len(lost), oldest=oldest,
         newest=newest, successor=successor,

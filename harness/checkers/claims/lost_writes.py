@@ -18,6 +18,7 @@ from harness.checkers.claims.application_words import told
 from harness.checkers.claims.promotions import Promotions, promoted
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 ALIKE_MAX: Final = 8  # kinds of keys that are told of each term
 NAMED: Final = 4  # of these in a sentence
@@ -65,8 +66,8 @@ class Term(msgspec.Struct, kw_only=True):
 
     def __str__(self) -> str:
         named, left = self.alike[:NAMED], self.others + sum(k.count for k in self.alike[NAMED:])
-        keys = [f"{k.count} {k.name}" if k.count > 1 else k.keys[0] for k in named]
-        keys += [f"{left} other{'s' * (left > 1)}"] if left else []
+        keys = [f"{k.count:,} keys like {k.name}" if k.count > 1 else k.keys[0] for k in named]
+        keys += [counted(left, "other key")] if left else []
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
         during = f", during {faults}" if faults else ""
         return f"{', '.join(keys)}: {self.acknowledged}{during}{self.then}"

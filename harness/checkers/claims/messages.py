@@ -18,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 INVENTED: Final = TYPES["message-never-published"]
@@ -99,11 +100,11 @@ class _Subscription(NamedTuple):
 
     @property
     def who(self) -> str:
-        return f"{process_of(self.pair)}, with {self.name} at {self.node}"
+        return f"{process_of(self.pair)}, subscribed with {self.name} at {self.node}"
 
     @property
     def told(self) -> tuple[Pair, str]:
-        return self.pair, f"heard {len(self.what.heard)} messages by {self.name}"
+        return self.pair, f"received {counted(len(self.what.heard), 'message')} through {self.name}"
 
     def report(
         self, findings: Findings, type: ViolationType, *messages: _Message, **fields: Any
@@ -146,11 +147,14 @@ class Messages:
             evidence["measured"] = dict(more.counts)
         if findings:
             return findings.verdict(evidence)
-        why = f"{len(subscriptions)} subscriptions heard {heard} messages"
+        why = (
+            f"{counted(len(subscriptions), 'subscription')} received {counted(heard, 'message')} "
+            "with no violation"
+        )
         if not heard:
-            return Verdict(valid=UNKNOWN, why="nobody heard a message", evidence=evidence)
+            return Verdict(valid=UNKNOWN, why="no subscriber received a message", evidence=evidence)
         if not self._logged and more:
-            why += "; not promised: " + ", ".join(f"{n} {kind}" for kind, n in more.counts.items())
+            why += "; anomalies that the target permits: " + ", ".join(more.summary())
         return Verdict(valid=True, why=why, evidence=evidence)
 
     def _check_one(

@@ -22,13 +22,16 @@ class OtherPrograms:
     """Measures what other programs did on the same servers, at addresses that are not recorded."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        why, evidence = "nothing reached the servers round the recorder", {}
+        why, evidence = "no other program bypassed the recording proxy", {}
         for event in recorded.events.of(OthersSeen):
             evidence = to_builtins(event.what)
             if doubt := _doubt(event.what):
                 return Verdict(valid=UNKNOWN, judged=False, why=doubt, evidence=evidence)
             if event.what.readers:
-                why = f"others only read or asked: {_some(event.what.readers)}"
+                why = (
+                    "other programs bypassed the recording proxy, but did not write: "
+                    f"{_some(event.what.readers)}"
+                )
         return Verdict(valid=True, judged=False, why=why, evidence=evidence)
 
 
@@ -49,8 +52,12 @@ def _doubt(seen: OthersSeen) -> str:
         most = sorted(its, key=lambda name: -its[name])
         what = _some([f"{'up to ' * (n in seen.of_scripts)}{its[n]} {n.upper()}" for n in most])
         who = f" from {_some(seen.writers)}" if seen.writers else ""
-        return f"others wrote to {node}, too: {what}{who}"
-    return f"others may have written, as {seen.untold}" if seen.untold else ""
+        return f"unrecorded programs also wrote to {node}: {what}{who}"
+    return (
+        f"unrecorded programs may have written to the servers, because {seen.untold}"
+        if seen.untold
+        else ""
+    )
 
 
 def _some(texts: list[str]) -> str:

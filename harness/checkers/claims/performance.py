@@ -44,7 +44,7 @@ class Performance:
             "seconds": round(seconds, 3),
             "latency_ms": {f: quantiles(v) for f, v in sorted(latencies.items())},
         }
-        why = f"{rate:.0f} operations per second over {seconds:.0f} s"
+        why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:
             return Verdict(valid=True, judged=False, evidence=evidence, why=why)
         waited = _waited(recorded)
@@ -52,10 +52,13 @@ class Performance:
             return Verdict(valid=UNKNOWN, evidence=evidence, why="no operation was executed")
         slowest = {f: quantiles(v)["p99"] for f, v in waited.items()}
         f = max(slowest, key=slowest.__getitem__)
-        why = f"99 % of each kind of operation took at most {slowest[f]:g} ms ({f})"
+        why = f"the highest p99 latency of any kind of operation was {slowest[f]:g} ms ({f})"
         most_ms = self._max_p99_s * 1000
         if slowest[f] > most_ms:
-            why = f"99 % of {f} took up to {slowest[f]:g} ms or more, {most_ms:g} are allowed"
+            why = (
+                f"the p99 latency of {f} operations was at least {slowest[f]:g} ms, but --max-p99 "
+                f"allows {most_ms:g} ms"
+            )
         return Verdict(valid=slowest[f] <= most_ms, evidence=evidence, why=why)
 
 
@@ -72,8 +75,8 @@ def unsent(recorded: Recorded, rate: float) -> str | None:
     if most >= rate * REACHED:
         return None
     return (
-        f"--rate {rate:g}: the harness sent {most:.0f} operations a second at most: each client "
-        "waits for its answer, and all share one processor"
+        f"--rate {rate:g} was not reached: the harness sent at most {most:,.0f} operations per "
+        "second, because each client waits for its reply and all clients share one CPU"
     )
 
 

@@ -46,8 +46,8 @@ def within_promises(
     if any(own[name].check(before).valid is False for name in broken if name in own):
         return dict(claims)
     why = (
-        f"nothing is promised under {kind} ({under[kind].says}), so this is measured, not "
-        f"judged: {broken[0]}: {claims[broken[0]].why}"
+        f"the target guarantees nothing under {kind} faults ({under[kind].says}), so this anomaly "
+        f"does not count as a violation: {broken[0]}: {claims[broken[0]].why}"
     )
     rest = {n: structs.replace(v, judged=False) if n in broken else v for n, v in claims.items()}
     return {CLAIM: Verdict(valid=UNKNOWN, why=why), **rest}

@@ -14,7 +14,7 @@ SEEN_LATE_NS: Final = 1_000_000_000  # until the harness knows of a new primary
 
 def promoted(node: str, new: str, at_s: float) -> str:
     """Return a clause that says who was the primary after a node."""
-    return f"; {new} was {'back' if new == node else 'promoted'} at {at_s:.3f} s"
+    return f"; {new} was {'primary again' if new == node else 'promoted'} at {at_s:.3f} s"
 
 
 class _Began(NamedTuple):

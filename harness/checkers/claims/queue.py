@@ -26,6 +26,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 LOST = TYPES["queue-element-lost"]
@@ -104,12 +105,17 @@ class QueueAccounting:
             "pops_unknown": sum(len(q.open_pops) for q in queues),
         }
         if findings:
-            context = f"of {evidence['acknowledged']} acknowledged pushes: "
+            context = (
+                "in "
+                f"{counted(evidence['acknowledged'], 'acknowledged push', 'acknowledged pushes')}, "
+            )
             return findings.verdict(evidence, context)
         if final is None:
-            return Verdict(valid=UNKNOWN, why="the final reads did not happen", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+            )
         if unread:
-            why = f"{len(unread)} queues were not read at the end"
+            why = f"the final reads missed {counted(len(unread), 'queue')}"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not evidence["acknowledged"] or not evidence["popped"]:
             why = "no push was acknowledged, or no element was popped"
@@ -117,8 +123,10 @@ class QueueAccounting:
         return Verdict(
             valid=True,
             evidence=evidence,
-            why=f"all {evidence['acknowledged']} acknowledged elements were popped once, in order, "
-            "or are left"
+            why=(
+                f"all {evidence['acknowledged']:,} acknowledged elements were popped once, in "
+                "order, or are still in the queue"
+            )
             + (f" ({excused} may have been popped by a client that got no reply)"
                if excused else ""),
         )  # fmt: skip
@@ -158,13 +166,13 @@ class _Queue:
         for read in self._reads:
             for name, times in Counter(_result(read)).items():
                 if times > 1:
-                    row = read, "read what is left"
+                    row = read, "read the remaining elements"
                     self._report(DUPLICATED, row, value=name, wrong=read, times=times)
         for e in self.elements.values():
             if not e.returned:
                 continue
             uses = [(p, f"pop {e.name}") for p in e.pops]
-            left = [(p, f"read {e.name} among those that are left")
+            left = [(p, f"read {e.name} among the remaining elements")
                     for p in e.reads if e.pops and e.pops[0].done is not None
                     and p.invoke.index > e.pops[0].done.index]  # fmt: skip
             rows = [*_pushed(e), *uses, *left]
@@ -225,7 +233,7 @@ class _Queue:
         if read is not None:
             rows.append((read, f"read {e.name} before {earlier.name}"))
         elif not earlier.pops:
-            rows += [(p, f"read {earlier.name}, which is left") for p in earlier.reads[-1:]]
+            rows += [(p, f"read {earlier.name}, still in the queue") for p in earlier.reads[-1:]]
         self._report(
             ORDER, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
             earlier=earlier.name, push=e.push,

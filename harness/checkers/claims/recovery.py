@@ -22,23 +22,36 @@ class Recovers:
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(Settled)
         if not found:
-            return Verdict(valid=UNKNOWN, why="the run ended before it was awaited")
+            return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
         event, seen = found[-1], found[-1].what
         most_s = self._given_s or max(USUAL_S, seen.usual_ms / 1000)
         evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
         if event.error is None and seen.ms is not None and seen.ms <= most_s * 1000:
-            why = f"every shard took writes, and replicas followed, {seen.ms / 1000:.3f} s after "
-            return Verdict(valid=True, why=f"{why}healing", evidence=evidence)
+            why = (
+                "every shard accepted writes and every replica followed its primary "
+                f"{seen.ms / 1000:.3f} s after the faults were healed"
+            )
+            return Verdict(valid=True, why=why, evidence=evidence)
         if seen.stalled_ms > most_s * 1000 * STALLED_SHARE:
             why = (
-                f"the machine was too busy: the harness stalled for {seen.stalled_ms / 1000:.1f} s"
+                "the machine was too busy to measure recovery: the harness stalled for "
+                f"{seen.stalled_ms / 1000:.1f} s"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.unfinished:
-            why = f"the harness did not end what it had begun: {event.error}"
+            why = (
+                "the harness could not finish its own changes to the database, so recovery was "
+                f"not checked: {event.error}"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        what = event.error or f"it took {(seen.ms or 0) / 1000:.1f} s"
+        what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
         if event.error is not None and seen.waited_ms < most_s * 1000:
-            return Verdict(valid=UNKNOWN, why=f"it was not awaited: {what}", evidence=evidence)
-        why = f"not recovered {most_s:g} s after healing: {what}"
+            return Verdict(
+                valid=UNKNOWN,
+                why=f"the harness stopped waiting for recovery before the time limit: {what}",
+                evidence=evidence,
+            )
+        why = (
+            f"the database did not recover within {most_s:g} s after the faults were healed: {what}"
+        )
         return Verdict(valid=False, why=why, evidence=evidence)

@@ -96,7 +96,9 @@ class GrowingPrefixes:
     def check(self, recorded: Recorded, /) -> Verdict:
         reads = recorded.node_reads
         if not reads:
-            return Verdict(valid=UNKNOWN, why="no node was read", judged=self._judged)
+            return Verdict(
+                valid=UNKNOWN, why="no read was sent to a specific node", judged=self._judged
+            )
         findings = Findings(recorded)
         for each in growing_prefixes(reads):
             rows = [_told(recorded, each.earlier), _told(recorded, each.later)]
@@ -112,13 +114,16 @@ class GrowingPrefixes:
             verdict.judged = self._judged
             return verdict
         if not replicas:
-            why = "no read of a replica returned a value"
+            why = "no replica read returned a value"
             return Verdict(valid=UNKNOWN, why=why, judged=self._judged, evidence=evidence)
         return Verdict(
             valid=True,
             judged=self._judged,
             evidence=evidence,
-            why=f"{len(reads)} reads of {len(nodes)} nodes are growing prefixes",
+            why=(
+                f"in {len(reads):,} reads on {counted(len(nodes), 'node')}, each list extended the "
+                "previous list read from the same node"
+            ),
         )
 
 
@@ -156,10 +161,11 @@ class ValuesOfNodes:
         if findings:
             return findings.verdict(evidence)
         if not seen:
-            return Verdict(valid=UNKNOWN, why="no read of a node returned a value",
-                           evidence=evidence)  # fmt: skip
+            why = "no read sent to a specific node returned a value"
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"{seen} reads of nodes returned only values that had been appended, once, in one order"
+            f"{seen:,} reads on individual nodes returned only appended values, without duplicates "
+            "and in a consistent order"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -201,7 +207,7 @@ def _turned(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]
 
 def _told(recorded: Recorded, r: Read) -> tuple[Pair, str]:
     """Return a read as a row of the table of a violation."""
-    last = f", the last ones {' '.join(str(v) for v in r.value[-3:])}" if r.value else ""
+    last = f", ending with {' '.join(str(v) for v in r.value[-3:])}" if r.value else ""
     return recorded.by_index[r.call], f"read {len(r.value)} values{last}"
 
 
@@ -215,7 +221,7 @@ class LostReads:
         everything = recorded.node_reads + recorded.primary_reads
         left = left_at_the_end(recorded)
         if left is None:
-            why = "the final reads did not happen"
+            why = "the run has no final reads to check against"
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         lost: dict[tuple[Hashable, Any], Read] = {}
         for r in sorted(everything, key=lambda r: r.ret):
@@ -255,15 +261,16 @@ class LostReads:
                 judged=False,
                 evidence=evidence,
                 why=(
-                    f"{len(lost)} values that were read are lost at the end, {on_replica} of them "
-                    f"first read on a replica; {lost_writes} had been acknowledged"
+                    f"{counted(len(lost), 'value was', 'values were')} read and later lost; "
+                    f"{on_replica:,} had first been read on a replica, and {lost_writes:,} had "
+                    "been acknowledged"
                 ),
             )
         return Verdict(
             valid=True,
             judged=False,
             evidence=evidence,
-            why="every value that was read is present at the end",
+            why="every value that was read is still present at the end of the run",
         )
 
 
@@ -288,9 +295,11 @@ class Converged:
     def check(self, recorded: Recorded, /) -> Verdict:
         start, healed = recorded.final_index, recorded.healed_at
         if start is None or healed is None:
-            return Verdict(valid=UNKNOWN, why="the final reads did not happen")
+            return Verdict(valid=UNKNOWN, why="the run has no final reads to check against")
         if any(event.error is not None for event in recorded.events.of(Settled)):
-            return Verdict(valid=UNKNOWN, why="the nodes did not settle after healing")
+            return Verdict(
+                valid=UNKNOWN, why="the database did not recover after the faults were healed"
+            )
         asked = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
         # Of several shards, a node may have been asked for another one, which has the key.
@@ -315,8 +324,8 @@ class Converged:
         }
         if differing and looked_s < self._bound_s:
             why = (
-                f"inconclusive: nodes differed at the last reads, {looked_s:.1f} s after healing, "
-                f"before the bound of {self._bound_s:g} s"
+                f"nodes still differed {looked_s:.1f} s after the faults were healed, but were not "
+                f"read again after the {self._bound_s:g} s allowed for convergence"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if differing:
@@ -324,13 +333,18 @@ class Converged:
             for key in differing:
                 rows = [_told(recorded, r) for r in reads[key]]
                 findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
-            return findings.verdict(evidence, f"of {len(keys)}: ")
+            return findings.verdict(evidence, f"of {counted(len(keys), 'key')}, ")
         if missing or not keys:
-            why = f"{len(missing)} final reads were not answered" if keys else "no key was read"
+            why = (
+                f"{counted(len(missing), 'final read')} got no reply" if keys else "no key was read"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not any(r.value for r in last.values()):
             return Verdict(valid=UNKNOWN, why="all final reads were empty", evidence=evidence)
-        agree = f"{len(self._nodes)} nodes agree on {len(keys)} keys {took_s:.1f} s after healing"
+        agree = (
+            f"all {len(self._nodes)} nodes had converged on {counted(len(keys), 'key')} "
+            f"{took_s:.1f} s after the faults were healed"
+        )
         return Verdict(valid=True, evidence=evidence, why=agree)
 
 
@@ -384,15 +398,15 @@ class Staleness:
             for node in sorted(ms)
         }
         if not evidence:
-            return Verdict(valid=UNKNOWN, why="no replica was read", judged=False)
+            return Verdict(valid=UNKNOWN, why="no read was served by a replica", judged=False)
         worst = max(ms, key=lambda n: max(ms[n]))
         stale = sum(1 for node in ms for v in ms[node] if v > 0)
         total = sum(len(v) for v in ms.values())
-        why = f"{stale} of {total} reads of replicas were stale"
+        why = f"{stale:,} of {total:,} replica reads were stale"
         if stale:
             late = max(ms[worst])
-            why += f", the worst by {late:{'.0f' if late >= 10 else '.2g'}} ms and "
-            why += f"{counted(max(versions[worst]), 'version')}, on {worst}"
+            why += f", by up to {late:{'.0f' if late >= 10 else '.2g'}} ms and "
+            why += f"{counted(max(versions[worst]), 'write')} (on {worst})"
         if lost:
             why += f"; {counted(lost, 'lost write')} {'are' if lost > 1 else 'is'} not counted"
         return Verdict(valid=True, judged=False, evidence=evidence, why=why)

@@ -7,6 +7,7 @@ from typing import Any
 from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.history.wording import plain
 from harness.violations import TYPES
 
@@ -33,9 +34,11 @@ class RepliesOfTheRightKind:
         if findings:
             return findings.verdict(evidence)
         if not judged:
-            return Verdict(valid=UNKNOWN, why="no operation was answered", evidence=evidence)
+            return Verdict(valid=UNKNOWN, why="no operation received a reply", evidence=evidence)
         return Verdict(
-            valid=True, why=f"{judged} operations got replies of the right kind", evidence=evidence
+            valid=True,
+            why=f"{counted(judged, 'operation')} received replies of the expected type",
+            evidence=evidence,
         )
 
 
@@ -58,8 +61,8 @@ class AnsweredByReplica:
             "indices": [p.invoke.index for p in stray[:20]],
         }
         if not recorded.fenced:
-            why = f"{len(stray)} operations meant for the primary were answered by a node that "
-            why += "called itself a replica"
+            count = counted(len(stray), "operation") if stray else "no operations"
+            why = f"replicas served {count} intended for the primary"
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
         asked = sum(
             p.invoke.node is None and p.done is not None and p.done.role is not None
@@ -71,10 +74,10 @@ class AnsweredByReplica:
         if findings:
             return findings.verdict(evidence)
         if not asked:
-            why = "no node was asked for its role"
+            why = "the roles of the replying nodes were not recorded"
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"{asked} operations were answered by nodes that called themselves the primary; "
-            "whether another one had replaced them is not seen here"
+            f"no replica served an operation intended for the primary ({asked:,} checked); this "
+            "check does not detect a stale primary"
         )
         return Verdict(valid=True, why=why, evidence=evidence)

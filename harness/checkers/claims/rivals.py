@@ -26,5 +26,8 @@ class OnePrimary:
         asked = sum(each.asked for each in seen)
         if findings:
             return findings.verdict({"takeovers": asked})
-        why = f"in {counted(asked, 'takeover')} the old primary no longer served"
+        why = (
+            f"no split brain in {counted(asked, 'failover')}: the old primary served no read once "
+            "its successor was serving"
+        )
         return Verdict(valid=True, why=why, evidence={"takeovers": asked})

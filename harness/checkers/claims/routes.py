@@ -14,19 +14,24 @@ class TrueRoutes:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         seen = recorded.events.of(RoutesSeen)[-1].what
-        after = f"{seen.after_ms / 1000:.1f} s after healing"
+        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
         if seen.wrong and seen.unsteady:  # what is true for a moment can't be known everywhere
-            why = f"the primaries were still changing {after}: try a longer lease or time-out"
+            why = f"the primaries were still changing {after}: try a longer lease or timeout"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.wrong:
             more = f"; and {seen.count - 1} more" if seen.count > 1 else ""
-            why = f"{after} {seen.wrong[0]}{more}"
+            why = f"{after}, {seen.wrong[0]}{more}"
             return Verdict(valid=False, why=why, evidence=evidence)
         if not seen.nodes:
-            return Verdict(valid=UNKNOWN, why="no node answered", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="no node replied to topology queries", evidence=evidence
+            )
         if seen.silent:
-            why = f"{listed(seen.silent)} did not say what clients are told of the cluster"
+            why = f"{listed(seen.silent)} did not reply to topology queries"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        why = f"{listed(seen.nodes)} name the primaries that serve"
+        why = (
+            f"the topology reported by {listed(seen.nodes)} directs clients to the current "
+            "primaries"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)

@@ -18,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 TURN = TYPES["waiter-overtaken"]
@@ -93,11 +94,11 @@ class ServedInTurn:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         if not self._waits_ms:
-            return Verdict(valid=UNKNOWN, judged=False, why="no pop waited")
+            return Verdict(valid=UNKNOWN, judged=False, why="the run had no blocking pops")
         findings, clocks = Findings(recorded), ClockErrors(recorded)
         looks = looks_of(recorded)
         if not any(look.wait for look in looks):  # a server may answer at once, without an element
-            return Verdict(valid=UNKNOWN, judged=False, why="no node said that a client waited")
+            return Verdict(valid=UNKNOWN, judged=False, why="no node reported a blocked client")
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             if p.invoke.f in ("push", "pop", "read", "next") and p.type == "ok":
@@ -112,9 +113,14 @@ class ServedInTurn:
         if findings:
             return findings.verdict(evidence)
         if not compared:
-            why = "no two clients were seen to wait one after the other"
+            why = (
+                "no two clients were observed to block in a known order, so fairness was not tested"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        why = f"in {compared} cases the client that had waited longer was served first"
+        why = (
+            f"in {counted(compared, 'pair')} of blocked clients, the client that blocked first was "
+            "served first"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)
 
 

@@ -18,12 +18,14 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted, listed
 from harness.models.list_append import ListAppend
 
 LINEARIZABLE: Final = "linearizable"
 RUNGS: Final = (LINEARIZABLE, *MODELS)  # the strongest first
 # What reads of a node are that has a prefix of the log, which grows.
 OF_PREFIXES: Final = ("monotonic-reads", "monotonic-writes", "writes-follow-reads")
+NOUNS: Final = {"linearizable": "linearizability", "causal": "causal consistency"}  # of models
 PRIMARY: Final = "primary"
 ANY: Final = "any node"
 WAITED: Final = "any node, after WAIT"
@@ -57,15 +59,15 @@ class ModelsByNode:
         for place in places:
             for model in self._promised:
                 if model in place.broke and place.where not in NOT_NODES:
-                    why = f"{place.where} does not have {model}: {place.broke[model]}"
+                    why = f"reads on {place.where} violate {model}: {place.broke[model]}"
                     return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
         turned = growing_prefixes(recorded.node_reads) if judged else []
         if turned:
             first = turned[0]
             why = (
-                f"{first.node} does not have a prefix that grows: key {first.key} had "
-                f"{len(first.earlier.value)} values at {seconds(first.earlier.time)}, and then "
-                f"others, or fewer, at {seconds(first.later.time)}"
+                f"reads on {first.node} went back in time: key {first.key} had "
+                f"{counted(len(first.earlier.value), 'value')} at {seconds(first.earlier.time)}, "
+                f"but fewer or different values at {seconds(first.later.time)}"
             )
             return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
         undecided = [
@@ -77,10 +79,10 @@ class ModelsByNode:
         ]  # fmt: skip
         if undecided:
             where, model = undecided[0]
-            why = f"{model} was not decided for {where}"
+            why = f"the checker could not decide whether reads on {where} satisfy {model}"
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
         if all(place.unknown == list(RUNGS) for place in places if place.where not in NOT_NODES):
-            why = "no read of a node returned a value"
+            why = "no read sent to a specific node returned a value"
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
         return Verdict(valid=True, why=told, judged=judged, evidence=evidence)
 
@@ -127,7 +129,7 @@ def _judged(where: str, pairs: Sequence[Pair]) -> Place:
         return place
     broken = sum(outcome.valid is False for outcome in outcomes)
     if broken:
-        why = f"the operations on {broken} of {len(outcomes)} keys are not"
+        why = f"the operations on {broken} of {len(outcomes)} keys are not linearizable"
         place.broke[LINEARIZABLE] = why
     else:
         place.unknown.append(LINEARIZABLE)
@@ -153,12 +155,15 @@ def _alike(places: Sequence[Place]) -> list[list[Place]]:
 
 def _told(places: Sequence[Place]) -> str:
     first = places[0]
-    names = ", ".join(place.where for place in places)
+    names = listed(["the primary" if each.where == PRIMARY else each.where for each in places])
     if not first.held and not first.broke:
-        return f"{names}: not judged"
+        return f"reads on {names} were not checked"
     # What implies a model that broke did so, too.
     weakest = [m for m in first.broke if first.broke.keys().isdisjoint(implied(m))]
     broke = [m for m in weakest if m != LINEARIZABLE] or weakest
-    told = [f"{', '.join(first.held)} held"] if first.held else []
-    told += [f"{', '.join(broke)} did not{' hold' if not told else ''}"] if broke else []
-    return f"{names}: {', but '.join(told)}"
+    told = [
+        f"{verb} {listed([NOUNS.get(model, model) for model in models])}"
+        for verb, models in (("satisfy", first.held), ("violate", broke))
+        if models
+    ]
+    return f"reads on {names} {' but '.join(told)}"

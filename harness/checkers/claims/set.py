@@ -14,6 +14,7 @@ from harness.checkers.claims.findings import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES, ViolationType
 
 LOST = TYPES["element-lost"]
@@ -93,22 +94,29 @@ class SetAccounting:
             "unread_keys": len(unread),
         }
         if findings:
-            verdict = findings.verdict(evidence, f"of {acknowledged} acknowledged adds: ")
+            verdict = findings.verdict(
+                evidence, f"in {counted(acknowledged, 'acknowledged add')}, "
+            )
             return replace(verdict, judged=self._judged)
         if final is None:
-            return self._unknown("the final reads did not happen", evidence)
+            return self._unknown("the run has no final reads to check against", evidence)
         if unread:
-            return self._unknown(f"{len(unread)} keys were not read at the end", evidence)
+            return self._unknown(f"the final reads missed {counted(len(unread), 'key')}", evidence)
         if not acknowledged:
             return self._unknown("no add was acknowledged", evidence)
         count = sum(map(len, reads.values()))
         if LOST not in self._without:
-            why = f"all {acknowledged} acknowledged elements are present exactly once, and in each "
-            why += f"of {count} reads that had to return them"
+            why = (
+                f"all {acknowledged:,} acknowledged elements are present exactly once, and none "
+                f"was missing from a later read ({counted(count, 'read')} checked)"
+            )
         elif UNREAD not in self._without:
-            why = f"no element of unknown outcome that one of {count} reads returned is lost"
+            why = f"in {counted(count, 'read')}, no unacknowledged element was read and later lost"
         else:
-            why = f"{count} reads returned no element twice, and none without its add"
+            why = (
+                f"{counted(count, 'read')} returned no duplicate element and no element that was "
+                "never added"
+            )
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
 
     def _unknown(self, why: str, evidence: dict[str, Any]) -> Verdict:

@@ -7,6 +7,7 @@ from collections import Counter
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import SlotsRepaired, SlotsSeen
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 REPAIRS_TOLD = 3
 RESTLESS = 3  # changes of primaries while the nodes are asked
@@ -20,45 +21,48 @@ class OneOwner:
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(SlotsSeen)
         if not found:
-            return Verdict(valid=UNKNOWN, why="the nodes were not asked who owns which slots")
+            return Verdict(valid=UNKNOWN, why="slot ownership was not queried")
         seen = found[-1].what
         evidence = {"owners": seen.owners, "moving": seen.moving, "after_ms": seen.after_ms}
         repaired = [event.what for event in recorded.events.of(SlotsRepaired)]
         if repaired:
             why = "; ".join(map(_told, repaired[:REPAIRS_TOLD]))
             if len(repaired) > REPAIRS_TOLD:
-                why += f"; and {len(repaired) - REPAIRS_TOLD} more times"
+                why += f"; and {len(repaired) - REPAIRS_TOLD} more repairs"
             return Verdict(valid=False, why=why, evidence=evidence)
         if seen.by_hand:
             after_s = seen.after_ms / 1000
-            why = f"the harness had not ended its own moves of slots after {after_s:.0f} s: "
+            why = f"the harness had not finished its own slot migrations after {after_s:.0f} s: "
             return Verdict(valid=UNKNOWN, why=why + ", ".join(seen.by_hand), evidence=evidence)
         silent = sorted(node for node, owners in seen.owners.items() if owners is None)
         if silent:
-            why = f"{', '.join(silent)} did not say who owns which slots"
+            why = f"{', '.join(silent)} did not report slot ownership"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         views = Counter(seen.owners.values())
-        after = f"{seen.after_ms / 1000:.1f} s after healing"
+        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed,"
         if seen.changes >= RESTLESS and (len(views) > 1 or seen.unowned or seen.moving):
-            why = f"primaries changed {seen.changes} times after healing, so the nodes could not "
-            why += "agree: a lease or time-out may be too short for this network"
+            why = (
+                f"the primaries changed {seen.changes} times after the faults were healed, so slot "
+                "ownership could not converge: a lease or timeout may be too short for this "
+                "network"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if len(views) > 1:
             told = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
-            why = f"{after} nodes name different owners of slots: {told}"
+            why = f"{after} nodes disagree on slot ownership: {told}"
         elif seen.unowned:
-            why = f"{after} {seen.unowned} slots have no owner"
+            why = f"{after} {counted(seen.unowned, 'slot has', 'slots have')} no owner"
         elif seen.moving:
-            why = f"{after} slots are still being moved: {', '.join(seen.moving)}"
+            why = f"{after} slots are still migrating: {', '.join(seen.moving)}"
         elif any(seen.strays.values()):
             have = ", ".join(f"{node} has {n}" for node, n in sorted(seen.strays.items()) if n)
-            why = f"{after} nodes have keys in slots of other shards: {have}"
+            why = f"{after} nodes have keys in slots that other shards own: {have}"
         elif seen.strays:
-            why = f"{', '.join(sorted(seen.strays))} did not say how many keys are in which slots"
+            why = f"{', '.join(sorted(seen.strays))} did not report key counts per slot"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         else:
             (owners,) = views
-            why = f"{len(seen.owners)} nodes name the same owners: {owners}"
+            why = f"all {len(seen.owners)} nodes agree on slot ownership: {owners}"
             return Verdict(valid=True, why=why, evidence=evidence)
         return Verdict(valid=False, why=why, evidence=evidence)
 
@@ -67,10 +71,10 @@ def _told(repair: SlotsRepaired) -> str:
     since, until = f"{repair.since / 1e9:.1f} s", f"{repair.until / 1e9:.1f} s"
     if repair.known:
         return (
-            f"{repair.node} did not know who owns {repair.slots} slots at {since}, though it heard "
-            f"from their owner, until an operator told it at {until}"
+            f"{repair.node} knew no owner for {counted(repair.slots, 'slot')} from {since}, "
+            f"although it was in contact with the owner; the harness had to repair this at {until}"
         )
     return (
-        f"no node claimed to own {repair.slots} slots at {since}, until an operator gave them to "
-        f"{repair.node} at {until}"
+        f"{counted(repair.slots, 'slot')} had no owner from {since} until the harness assigned "
+        f"them to {repair.node} at {until}"
     )

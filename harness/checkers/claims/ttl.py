@@ -33,7 +33,7 @@ from harness.checkers.claims.findings import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import lasting
+from harness.history.sentences import counted, lasting
 from harness.models.expiring import Expiring
 from harness.violations import TYPES, ViolationType
 
@@ -103,15 +103,22 @@ class TimesToLive:
         if findings:
             return findings.verdict(evidence, _known(recorded, findings))
         if not present:
-            return Verdict(valid=UNKNOWN, why="no read saw a value", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="no read found a key before it expired", evidence=evidence
+            )
         if expired < EXPIRED_MIN:
-            why = f"only {expired} keys were read as absent"
+            why = (
+                f"only {counted(expired, 'key was', 'keys were')} seen to expire, too few for a "
+                "verdict"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not in_time or not after_all:
-            which = "before the earliest" if not in_time else "after the latest"
-            why = f"no key was read {which} deadline that the error of the clocks allows"
+            which = "before" if not in_time else "after"
+            why = f"no key was read clearly {which} its expiry time, given the possible clock error"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        why = f"{present} reads saw a value in time, {expired} keys were seen to expire"
+        why = (
+            f"{expired:,} keys expired on time, and {present:,} reads found a key before its expiry"
+        )
         return Verdict(valid=True, why=why, evidence=evidence)
 
     @staticmethod
@@ -129,7 +136,9 @@ class TimesToLive:
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
         findings.report(
-            MOVED, [*_set_row(written), (asked, f"{left_ms} ms are left")], key=key, first=written,
+            MOVED, [*_set_row(written), (asked, (
+                f"read a TTL of {left_ms} ms"
+            ))], key=key, first=written,
             wrong=asked, ttl=_ttl(written), later_ms=None,
         )  # fmt: skip
         return False
@@ -277,11 +286,11 @@ def _saw(p: Pair) -> str:
     """Return what a read told, in words."""
     value, asked = _value(p), p.invoke.f == "left"
     if p.invoke.f == "touch" and value is not None:
-        return f"wrote to it, and it had {value}"
+        return f"wrote to the key and found {value}"
     if value is None:
-        return "was told that it is absent" if asked else "found it absent"
+        return "queried the TTL and found the key absent" if asked else "found the key absent"
     assert p.done is not None
-    return f"was told that {p.done.value[1]} ms are left" if asked else f"read {value}"
+    return f"read a TTL of {p.done.value[1]} ms" if asked else f"read {value}"
 
 
 def _end(p: Pair) -> int:
@@ -318,4 +327,4 @@ def _set_row(written: Pair | None) -> list[tuple[Pair, str]]:
     if written is None:
         return []
     key = written.invoke.value[0]
-    return [(written, f"set key {key} to {key} for {_lease(written)}")]
+    return [(written, f"set key {key} to {key} with a TTL of {_lease(written)}")]

@@ -12,6 +12,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 LOST = TYPES["replicated-write-lost"]
@@ -58,10 +59,14 @@ class KeptByReplicas:
         if findings:
             return findings.verdict(evidence)
         if not reads:
-            why = "WAIT said of no write that every replica has it, or nothing was read after it"
+            why = (
+                "no read followed a write that WAIT had confirmed on every replica, so there was "
+                "nothing to check"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"{writes} writes were at every replica, and {reads} later reads show none of them lost"
+            f"WAIT confirmed {counted(writes, 'write')} on every replica, and "
+            f"{counted(reads, 'later read')} found none of them lost"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 

@@ -176,7 +176,8 @@ def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, coun
     assert not found.wrong
     verdict = application().claims()["kept-writes"].check(recorded)
     assert verdict.valid is False
-    assert " by n1, gone from " in verdict.why
+    assert ", but its effect was missing at " in verdict.why
+    assert " was acknowledged by n1 at " in verdict.why
     told = accumulate(verdict.evidence["lost_writes"])
     assert sorted(recorded.by_index[i].value[1][0] for i in told) == sorted(lost)
 
@@ -196,9 +197,12 @@ def test_interrupted_connections_and_commands_that_came_again_are_told() -> None
         name: claim.check(Recorded(history)) for name, claim in application().claims().items()
     }
     interrupted, again = verdicts["interrupted"], verdicts["sent-again"]
-    assert "connection 2 for 0.800 s" in interrupted.why
-    assert "1 ended without an answer to the last write, and others took their" in interrupted.why
-    assert "connection 2 sent the same at 2.100 s" in again.why
+    assert "lasted 0.800 s (connection 2," in interrupted.why
+    assert (
+        "1 connection ended after a failed or unanswered write, and other connections"
+        in interrupted.why
+    )
+    assert "connection 2 sent the same command at 2.100 s" in again.why
     assert not interrupted.judged
     assert not again.judged
 
@@ -213,7 +217,10 @@ def test_a_connection_that_waits_while_others_are_answered_is_told() -> None:
     for i, op in enumerate(ops):
         op.index = i
     verdict = application().claims()["interrupted"].check(Recorded(History(ops)))
-    assert verdict.why == "1 got no answer any more while others did, connection 1 for 9.000 s"
+    assert (
+        verdict.why
+        == "1 connection hung while others received replies (connection 1 waited 9.000 s)"
+    )
 
 
 def test_replies_that_nobody_judges_are_named() -> None:
@@ -223,7 +230,7 @@ def test_replies_that_nobody_judges_are_named() -> None:
         recorded.history.append(op)
     verdict = application().claims()["linearizable"].check(recorded)
     assert verdict.valid is True
-    assert verdict.why.endswith("; those to DBSIZE (2), SCAN (3) were not judged")
+    assert verdict.why.endswith("; replies to DBSIZE (2), SCAN (3) were not checked")
 
 
 def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:

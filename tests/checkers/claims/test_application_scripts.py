@@ -82,10 +82,12 @@ def test_what_a_script_does_at_any_time_is_judged_though_it_asks_for_the_time() 
     ]:
         found = verdicts(*sent)
         assert all(verdict.valid is not False for verdict in found.values()) is valid
-        assert found["judged-keys"].why == "1 of 1 written keys were judged"
+        assert found["judged-keys"].why == "1 of 1 written keys were checked"
     dated = ["EVAL", DATED, "2", "at", "n"], 1
     found = verdicts(dated, (["GET", "at"], "777"), (["GET", "n"], "1"))
-    assert found["judged-keys"].why.startswith("1 of 2 keys were not judged, for the time in scr")
+    assert found["judged-keys"].why.startswith(
+        "1 of 2 written keys could not be checked, because of the time in scr"
+    )
     assert found["linearizable"].valid is not False
     assert verdicts(dated, (["GET", "n"], "2"))["linearizable"].valid is False
 
@@ -117,19 +119,22 @@ def test_another_order_is_found_for_scripts_that_make_keys_which_they_do_not_nam
         (["GET", "job:3"], None, 11, 12),
     )
     assert found["linearizable"].valid is True, found
-    assert found["judged-keys"].why == "3 of 3 written keys were judged"
+    assert found["judged-keys"].why == "3 of 3 written keys were checked"
 
 
 def test_a_key_is_not_judged_because_it_was_read_after_its_last_write() -> None:
     tidy = ["EVAL", RARELY, "1", "n", "tidy"]
     found = verdicts((["SET", "n", "1"], "OK"), (tidy, 5), (["GET", "n"], "7"))
-    assert found["judged-keys"].why == "1 of 1 keys were not judged, for EVAL (1)"
+    assert (
+        found["judged-keys"].why
+        == "1 of 1 written keys could not be checked, because of EVAL (1 key)"
+    )
 
 
 def test_a_stream_is_judged_until_the_server_may_trim_it() -> None:
     add = ["XADD", "x", "MAXLEN", "~", "2", "*", "f", "v"]
     two = [(add, "5-1"), (add, "6-1")]
     found = verdicts(*two, (["XLEN", "x"], 2))
-    assert found["judged-keys"].why == "1 of 1 written keys were judged"
+    assert found["judged-keys"].why == "1 of 1 written keys were checked"
     assert verdicts(*two, (["XLEN", "x"], 1))["kept-writes"].valid is False
     assert verdicts(*two, (add, "7-1"), (["XLEN", "x"], 2))["kept-writes"].valid is True

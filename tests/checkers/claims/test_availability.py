@@ -53,7 +53,7 @@ def test_an_application_that_rests_is_not_kept_waiting() -> None:
     rested = Availability(1.0, steady=False).check(overlapping(rows))
     assert (kept.valid, rested.valid) == (False, True)
     measured = Availability(steady=False).check(overlapping(rows))
-    assert (measured.judged, measured.why) == (False, "no write succeeded for 0.200 s")
+    assert (measured.judged, measured.why) == (False, "the longest write outage lasted 0.200 s")
     assert hardly_served(measured) is None
 
 
@@ -63,7 +63,7 @@ def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_faul
     for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
         recorded.history.append(op)
     measured = Availability(steady=False).check(Recorded(recorded.history))
-    assert measured.why.endswith("two that succeeded were up to 3.000 s apart")
+    assert measured.why.endswith("between successful writes around a fault was 3.000 s")
 
 
 def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
@@ -79,7 +79,7 @@ def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
     more = operations(owned, None, len(history), history[-1].time + 1)
     verdict = at.check(Recorded(History([*history, *more])))
     assert verdict.valid is False
-    assert "no write succeeded in s2 for 1.401 s" in verdict.why
+    assert "the longest write outage in s2 lasted 1.401 s" in verdict.why
 
 
 @pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
@@ -135,7 +135,7 @@ def test_failures_without_a_success_between_them_are_one_outage(
         Recorded(History([*history, *more]))
     )
     assert verdict.valid is (longest_s <= 10), verdict.why
-    assert f"in s2 for {longest_s:.3f} s" in verdict.why
+    assert f"in s2 lasted {longest_s:.3f} s" in verdict.why
 
 
 @pytest.mark.parametrize(
@@ -164,8 +164,8 @@ def test_the_primary_of_one_shard_may_be_missing() -> None:
     verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert "primary available 100% of the time" in verdict.why
-    assert "no primary of s2 served clients for 90% of the time" in str(hardly_served(verdict))
+    assert "primary was available 100% of the time" in verdict.why
+    assert "s2 had no available primary for 90% of the time" in str(hardly_served(verdict))
 
 
 SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots
@@ -188,7 +188,7 @@ def test_an_outage_that_the_workload_meets_in_one_shard_after_another_is_one_out
     run = sharded([(0, "s1", True), *failing, (21_100, "s3", True)])
     verdict = Availability(10, keys_of=lambda op: [op.value[0]]).check(run)
     assert verdict.valid is False
-    assert verdict.why.startswith("no write succeeded for 21.001 s, more than the 10 s")
+    assert verdict.why.startswith("the longest write outage lasted 21.001 s, more than the 10 s")
     assert max(verdict.evidence["longest_outage_s_by_shard"].values()) < 10
     assert {"windows", "window_count", "recoveries", "available", "by_shard"} < {*verdict.evidence}
 

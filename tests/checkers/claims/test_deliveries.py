@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -78,7 +79,7 @@ def test_each_violation_is_found(rows: Any, kind: str) -> None:
     verdict = judge(*rows)
     assert verdict.valid is False
     assert verdict.evidence["violations"] == {kind: 1}
-    assert verdict.why.count("although process") == 1
+    assert len(re.findall("(although|after) client", verdict.why)) == 1
 
 
 def test_a_question_at_the_time_of_a_claim_may_get_either_answer() -> None:

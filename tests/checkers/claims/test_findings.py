@@ -15,10 +15,12 @@ from harness.history.recorded import Recorded
     [
         (2, "acknowledged writes are lost", "2 acknowledged writes are lost"),
         (1, "acknowledged writes are lost", "1 acknowledged write is lost"),
-        (1, "replies contradict the others", "1 reply contradicts the others"),
+        (1, "replies contradict the others", (
+            "1 reply is inconsistent with the other recorded commands"
+        )),
         (1, "reads were answered by a node that had been replaced",
-         "1 read was answered by a node that had been replaced"),
-        (1, "took effect twice", "1 took effect twice"),
+         "1 stale read was served by an old primary after a failover"),
+        (1, "took effect twice", "1 call took effect twice"),
     ],
 )  # fmt: skip
 def test_a_single_violation_is_told_as_one(count: int, kind: str, told: str) -> None:
@@ -39,4 +41,4 @@ def test_only_a_node_that_was_replaced_is_told_beside_the_primary() -> None:
         made.append(op)
     recorded = Recorded(made)
     told = Surroundings(recorded).rows([(pair, "read") for pair in recorded.pairs])
-    assert [row.outcome for row in told] == ["answered", "answered; the primary was n2"]
+    assert [row.outcome for row in told] == ["succeeded", "succeeded; the primary was n2"]

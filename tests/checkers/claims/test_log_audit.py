@@ -19,6 +19,7 @@ from harness.history.events import (
     operations,
 )
 from harness.history.recorded import Recorded
+from harness.violations import counted
 
 
 class Strings:
@@ -92,11 +93,11 @@ def test_a_history_that_agrees_with_its_log_is_valid() -> None:
 def test_each_way_to_contradict_the_log_is_found(rows: Any, log: list[str], what: str) -> None:
     verdict = audit(rows, log)
     assert verdict.valid is False
-    assert verdict.why == f"1 {what}"
+    assert verdict.why == counted(1, what)
     (finding,) = verdict.evidence["findings"]
     assert finding["kind"] == what
     assert [row["index"] for row in finding["rows"]] == [0], "the operation is named"
-    assert "the log of the database" in finding["sentence"]
+    assert "the transaction log" in finding["sentence"]
 
 
 @pytest.mark.parametrize(
@@ -116,9 +117,10 @@ def test_copies_that_differ_are_found(changed: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("number", "said"),
     [
-        (1, "n2 differs from a replay of the log in 1 key, k: it has string 1, the log nothing"),
-        (7, "n2 differs from a replay of the log in 7 keys, such as k: it has string 1, the log "
-            "nothing"),
+        (1, "n2 differs from a replay of the transaction log in 1 key, k: it has string 1, "
+         "but the log has nothing"),
+        (7, "n2 differs from a replay of the transaction log in 7 keys, such as k: it has "
+         "string 1, but the log has nothing"),
     ],
 )  # fmt: skip
 def test_a_key_that_differs_is_named(number: int, said: str) -> None:
@@ -127,7 +129,7 @@ def test_a_key_that_differs_is_named(number: int, said: str) -> None:
              "keys": [DifferentKey(**each) for each in keys]}  # fmt: skip
     verdict = audit([("set", "ok", 1)], ["1"], SAME | wrong)
     assert verdict.why == f"n1 has digest other, but a replay of the log has d; {said}"
-    assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, the log nothing"]
+    assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]
 
 
 def test_a_node_that_hid_its_keys_is_told_with_the_reason() -> None:
@@ -184,4 +186,4 @@ def test_the_effects_of_one_operation_are_in_one_entry(
     assert verdict.valid is valid
     for finding in verdict.evidence.get("findings", ()):
         assert [row["index"] for row in finding["rows"]] == [0]
-        assert "a crash in between keeps only a part of it" in finding["sentence"]
+        assert "a crash could preserve only part of it" in finding["sentence"]

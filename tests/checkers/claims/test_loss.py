@@ -57,7 +57,7 @@ def losses(verdict: Verdict) -> list[tuple]:
 def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> None:
     verdict = judge(SPLIT, [1, 4, 5])
     assert losses(verdict) == [(3, "n1", "n2", 1.1)]
-    assert "3 of 6 acknowledged writes are lost: up to 1.100 s passed" in verdict.why
+    assert "3 of 6 acknowledged writes are lost, in a window of up to 1.100 s" in verdict.why
     assert losses(judge([w for w in SPLIT if w[0] != 6], [1, 4, 5])) == [(2, "n1", "n2", 1.0)]
 
 

@@ -73,8 +73,8 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
         ),
     )  # fmt: skip
     assert [str(each) for each in found] == [
-        "2 order:*, stock: acknowledged by n1 from 3.000 s to 5.000 s, during partition; n2 was "
-        "promoted at 4.000 s",
+        "2 keys like order:*, stock: acknowledged by n1 from 3.000 s to 5.000 s, during "
+        "partition; n2 was promoted at 4.000 s",
         "order:3: acknowledged by n2 at 6.500 s, during kill; n1 was promoted at 8.000 s",
     ]
     assert [(kind.keys, kind.writes, kind.first) for kind in found[0].alike] == [
@@ -87,7 +87,7 @@ def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> Non
         [(0, "n1", "primary"), (4, "n1", None), (5, "n1", "primary"), (9, "n2", "primary")]
     )
     (term,) = terms(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
-    assert str(term).endswith("; n1 was back at 5.000 s")
+    assert str(term).endswith("; n1 was primary again at 5.000 s")
     (term,) = terms(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
     assert term.next == ("n1", 5)  # it had answered before it was asked for its role
     (term,) = terms(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))

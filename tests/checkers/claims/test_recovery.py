@@ -38,7 +38,7 @@ def test_only_a_database_that_had_the_time_and_did_not_recover_is_accused(
     found = verdict(settled, error)
     assert found.valid == valid, found.why
     if valid is False:
-        assert "10 s after healing" in found.why
+        assert "10 s after the faults were healed" in found.why
 
 
 def test_servers_that_are_not_ours_get_the_time_that_their_settings_need() -> None:

@@ -55,7 +55,7 @@ def test_a_read_that_shrinks_is_a_violation_with_what_was_lost() -> None:
     verdict = prefixes(read("n2", [1, 2, 3], 0), read("n2", [1], 5))
     assert verdict.valid is False
     assert "n2 returned 3 values" in verdict.why
-    assert "without 2 of them" in verdict.why
+    assert "without 2 of the earlier values" in verdict.why
     (told,) = verdict.evidence["findings"]
     assert len(told["rows"]) == 2
 
@@ -98,7 +98,7 @@ def test_only_the_last_final_read_of_a_node_counts() -> None:
 def test_a_difference_within_the_bound_is_unknown() -> None:
     verdict = converged(read("n1", [1, 2], 101), read("n2", [1], 103))
     assert verdict.valid == "unknown"
-    assert "inconclusive: nodes differed at the last reads" in verdict.why
+    assert "but were not read again after the" in verdict.why
 
 
 def test_convergence_is_unknown_if_a_node_was_not_read_at_the_end() -> None:
@@ -148,7 +148,7 @@ def test_nodes_that_return_two_values_in_either_order_are_found() -> None:
     turned = values(*appends, read("n1", [1, 2, 3], 6), read("n2", [2, 1], 8))
     assert turned.valid is False
     assert "n2 returned 2 before 1" in turned.why
-    assert "n1 1 before 2" in turned.why
+    assert "n1 returned 1 before 2" in turned.why
 
 
 def by_name(*rows):
@@ -202,7 +202,7 @@ def test_staleness_is_from_the_first_missed_acknowledgement() -> None:
     ))  # fmt: skip
     assert verdict.evidence["n2"]["ms"]["max"] == 10.0
     assert verdict.evidence["n2"]["versions"]["max"] == 2
-    assert "1 of 2 reads of replicas were stale" in verdict.why
+    assert "1 of 2 replica reads were stale" in verdict.why
 
 
 def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
@@ -213,4 +213,4 @@ def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     )  # fmt: skip
     verdict = Staleness().check(made)
     assert verdict.evidence["n2"]["versions"]["max"] == 0
-    assert verdict.why == "0 of 1 reads of replicas were stale; 1 lost write is not counted"
+    assert verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted"

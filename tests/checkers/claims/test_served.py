@@ -64,7 +64,7 @@ def test_who_came_later_is_not_served_first(second: int) -> None:
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
     verdict = judge(*rows, looks={10: [0], 30: [0, 1]})
     assert kinds(verdict) == {claim.TURN: 1}
-    assert "client 1 got 1 at n1 at 0.061 s, although client 0 had waited" in verdict.why
+    assert "client 1 received 1 at n1 at 0.061 s, although client 0 had been blocked" in verdict.why
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def test_a_replica_that_lags_breaks_what_a_client_knows_of_its_own_writes() -> N
     strong = ["linearizable", "sequential", "causal-convergence", "causal-memory", "causal"]
     assert broke == [*strong, "read-your-writes"]
     told = ModelsByNode(prefixes=False).check(recorded(*APPENDS, (0, "read", "n2", [1]))).why
-    assert "monotonic-writes, writes-follow-reads held, but causal, " in told
+    assert "monotonic-writes and writes-follow-reads but violate causal consistency and " in told
 
 
 def test_a_client_that_goes_from_one_replica_to_another_reads_backwards() -> None:
@@ -56,7 +56,7 @@ def test_what_a_node_showed_one_client_it_shows_all_others() -> None:
     reads = (1, "read", "n2", [1, 2]), (2, "read", "n2", [1])
     promised = ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads))
     assert promised.valid is False
-    assert "n2 does not have a prefix that grows: key 0 had 2 values" in promised.why
+    assert "reads on n2 went back in time: key 0 had 2 values" in promised.why
     assert ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads[::-1])).valid is True
     assert ModelsByNode(prefixes=False).check(recorded(*APPENDS, *reads)).valid is True
 
@@ -73,7 +73,7 @@ def test_what_the_target_promises_is_judged() -> None:
         verdict = ModelsByNode(prefixes=prefixes).check(recorded(*backwards))
         assert verdict.judged is prefixes
         assert verdict.valid is not prefixes
-    assert "n2 does not have monotonic-reads: client 1 read [1]" in ModelsByNode(
+    assert "reads on n2 violate monotonic-reads: client 1 read [1]" in ModelsByNode(
         prefixes=True).check(recorded(*backwards)).why  # fmt: skip
 
 
@@ -105,7 +105,11 @@ def test_the_strongest_level_of_isolation_is_measured() -> None:
         return Recorded(ops)
 
     good = StrongestLevel().check(history([["r", "x", [1]], ["r", "y", [1]]]))
-    assert (good.valid, good.judged, good.why) == (True, False, "strict-serializable held")
+    assert (good.valid, good.judged, good.why) == (
+        True,
+        False,
+        "the transactions satisfy strict-serializable",
+    )
     half = StrongestLevel().check(history([["r", "x", [1]], ["r", "y", []]]))
     assert (half.valid, half.judged, half.evidence["holds"]) == (False, False, ["read-committed"])
     assert half.evidence["broken"] == ["monotonic-atomic-view"]

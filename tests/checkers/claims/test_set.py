@@ -62,8 +62,8 @@ def test_a_loss_is_told_with_the_add_the_read_that_saw_it_and_the_one_that_lacks
     verdict = judge(added(1), added(2), seen(1, 2), final=[(0, [1])])
     (told,) = verdict.evidence["findings"]
     assert told["sentence"] == (
-        "key 0: 2, added by client 1 and acknowledged by n1 at 0.003 s, is absent from the read "
-        "of client 1000 that n1 answered at 0.007 s"
+        "key 0: element 2, added by client 1 and acknowledged by n1 at 0.003 s, is missing from "
+        "the read by client 1000 at n1 at 0.007 s"
     )
     assert [row["what"] for row in told["rows"]] == [
         "add 2", "read 2 elements with 2", "read 1 elements without 2",

@@ -17,17 +17,17 @@ SAME = {"n1": "0-99=s1 100-16383=s2", "n2": "0-99=s1 100-16383=s2"}
 @pytest.mark.parametrize(
     ("seen", "valid", "why"),
     [
-        ({"owners": SAME}, True, "2 nodes name the same owners: 0-99=s1 100-16383=s2"),
-        ({"owners": SAME | {"n2": "0-16383=s2"}}, False, "different owners"),
+        ({"owners": SAME}, True, "2 nodes agree on slot ownership: 0-99=s1 100-16383=s2"),
+        ({"owners": SAME | {"n2": "0-16383=s2"}}, False, "disagree on slot ownership"),
         ({"owners": SAME, "unowned": 3}, False, "3 slots have no owner"),
-        ({"owners": SAME, "moving": ["0-99 of s1"]}, False, "still being moved: 0-99 of s1"),
-        ({"owners": SAME, "moving": ["0"], "by_hand": ["0"]}, "unknown", "its own moves of slots"),
+        ({"owners": SAME, "moving": ["0-99 of s1"]}, False, "still migrating: 0-99 of s1"),
+        ({"owners": SAME, "moving": ["0"], "by_hand": ["0"]}, "unknown", "its own slot migrations"),
         ({"owners": SAME, "unowned": 3, "changes": 5}, "unknown", "primaries changed 5 times"),
         ({"owners": SAME, "unowned": 3, "changes": 1}, False, "3 slots have no owner"),
         ({"owners": SAME, "strays": {"n1": 2}, "changes": 5}, False, "n1 has 2"),
-        ({"owners": SAME, "strays": {"n1": 2}}, False, "slots of other shards: n1 has 2"),
-        ({"owners": SAME, "strays": {"n1": None}}, "unknown", "n1 did not say how many keys"),
-        ({"owners": SAME | {"n2": None}}, "unknown", "n2 did not say"),
+        ({"owners": SAME, "strays": {"n1": 2}}, False, "slots that other shards own: n1 has 2"),
+        ({"owners": SAME, "strays": {"n1": None}}, "unknown", "n1 did not report key counts"),
+        ({"owners": SAME | {"n2": None}}, "unknown", "n2 did not report"),
     ],
 )
 def test_the_verdict(seen: dict[str, Any], valid: object, why: str) -> None:
@@ -48,5 +48,5 @@ def test_slots_that_an_operator_had_to_give_an_owner_are_a_violation() -> None:
     events += operations(repair, None, 0, 4)
     verdict = OneOwner().check(Recorded(History(events)))
     assert verdict.valid is False
-    assert "no node claimed to own 500 slots at 73.0 s" in verdict.why
-    assert "gave them to n2 at 79.0 s; n1 did not know who owns 7 slots" in verdict.why
+    assert "500 slots had no owner from 73.0 s" in verdict.why
+    assert "assigned them to n2 at 79.0 s; n1 knew no owner for 7 slots" in verdict.why

@@ -35,7 +35,7 @@ def test_a_later_read_of_an_older_value_or_of_nothing_is_a_violation() -> None:
         verdict = judge(write(1, 0, 1), write(2, 2, 3), read(seen, 4, 5), sure={2})
         assert verdict.valid is False
         assert verdict.evidence["violations"] == {LOST: 1}
-        assert "which every replica had at 0.003 s" in verdict.why
+        assert "WAIT had confirmed it on every replica at 0.003 s" in verdict.why
         assert verdict.evidence["lost_writes"] == [2]
 
 

@@ -152,7 +152,7 @@ def test_redis_keeps_what_it_syncs(tmp_path: Path, appendfsync: str, code: int) 
                   "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
                   "--interval", "0.8", "--rate", "200", "--seed", "1")  # fmt: skip
     assert ran.code == code, ran.out + ran.err
-    assert ("promised under power-all: with appendfsync always" in ran.out) == bool(code)
+    assert ("guarantee under power-all faults is: with appendfsync always" in ran.out) == bool(code)
 
 
 SYNC_WITHOUT_LIBC = r"""

@@ -56,5 +56,5 @@ def test_a_key_that_may_have_been_evicted_is_no_broken_promise(
     execute(spec, made)
     results = campaign.judge(made).results
     assert results.valid == valid, results.why
-    said = "linearizable: n1 evicted 7 keys, as its maxmemory-policy allkeys-lru tells it to"
+    said = "linearizable: n1 evicted 7 keys under maxmemory-policy allkeys-lru"
     assert (said in results.why) == (valid == "unknown")

@@ -111,4 +111,7 @@ def test_a_failover_of_the_users_own_is_decided_without_the_old_primary(nothing_
         servers.close()
     assert results.valid is True, results.why
     assert results.claims["copies"].evidence["replicas"] == ["n3"]
-    assert "decided without n1, which was replaced as primary and is gone" in results.warnings
+    assert (
+        "the verdict does not cover n1: it was replaced as primary and could not be reached "
+        "afterwards" in results.warnings
+    )
