@@ -8,6 +8,7 @@ from xml.etree import ElementTree
 
 import msgspec
 import pytest
+from selenium.webdriver import Chrome
 
 from harness import campaign, demo
 from harness.demo import SIDES, Side, drawing, vanilla
@@ -18,6 +19,7 @@ from harness.demo.transcript import Command, Transcript
 from harness.errors import EnvironmentFailed, UsageError
 from harness.results import plan_run
 from harness.spec import Spec
+from tests.support.browsing import NARROW, Page
 
 PICTURE = Path(__file__).parents[1] / "docs" / "demo.svg"
 FAULTS = {
@@ -34,6 +36,12 @@ A replica falls behind
   MemoryDB replica  converged         One read was stale, the next was current.
 page    results/demo.html
 """
+# The labels that are invisible, or wider than the box or panel that they belong to.
+MISPLACED = """[...document.querySelectorAll("svg.demo text")].filter(text => {
+  const own = text.getBoundingClientRect();
+  const box = text.parentElement.querySelector("rect").getBoundingClientRect();
+  return !own.width || own.left < box.left || own.right > box.right;
+}).map(text => text.textContent)"""
 ON_REAL_SERVERS = Side.spec
 
 
@@ -167,3 +175,18 @@ def test_a_reply_is_text_on_the_page(outcomes: list[Outcome], tmp_path: Path) ->
     odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)
     write_page(tmp_path / "demo.html", [odd, *outcomes[1:]])
     assert "<i>" not in text_of(tmp_path / "demo.html")
+
+
+@pytest.mark.real
+def test_the_page_is_legible_in_a_browser(
+    outcomes: list[Outcome], tmp_path: Path, browser: Chrome, request: pytest.FixtureRequest
+) -> None:
+    page = Page(browser)
+    request.addfinalizer(page.leave)
+    write_page(tmp_path / "demo.html", outcomes)
+    page.open(tmp_path / "demo.html", width=NARROW, dark=True)
+    page.unfold()
+    assert page.value(MISPLACED) == []
+    assert page.value("document.documentElement.scrollWidth") <= NARROW
+    assert page.complaints() == []
+    assert page.barriers() == []
