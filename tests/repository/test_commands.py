@@ -415,7 +415,7 @@ def test_a_command_that_is_not_run_is_resolved(
             resolve(run.make_spec(1, **given))
         else:
             given = {p.name: context.params[p.name] for p in run.command.params
-                     if p.name not in hunt.OWN}  # fmt: skip
+                     if p.expose_value and p.name not in hunt.OWN}  # fmt: skip
             resolve(hunt._asked(seed=1, **given).spec)
 
 
