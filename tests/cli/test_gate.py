@@ -56,7 +56,7 @@ SITUATIONS = {
                                     "unknown", (0, 0, 1)),
     "a fault too few": Situation(
         [*VALID, "--nemesis", "slow", "--require-fault", "slow=9"], 2, "unknown", (0, 1, 0),
-        "slow faults had an effect, but --require-fault asks for 9",
+        "only 1 slow fault had an effect, but --require-fault asks for 9",
     ),
     "too slow": Situation([*VALID, "--max-p99", "0.001ms"], 1, "invalid", (1, 0, 0),
                           "--max-p99 allows 0.001 ms"),

@@ -47,7 +47,7 @@ def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_m
     began, _ = judged.recorded.events.faults()[0]
     assert began.time >= (500 + after_ms) * MS
     told = did("ambush", began.what.did)
-    assert str(told).endswith(f" {struck['node']} were cut, just as {HANDS_OVER}")
+    assert str(told).endswith(f" {struck['node']} were blocked, just as {HANDS_OVER}")
     assert cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause == f"while {told.what}"
     assert judged.results.valid is not False, judged.results.why
 

@@ -145,10 +145,11 @@ class FreshCache:
         evidence = {**counts, "replaced": len(replaced - {-1}), "longest_s": longest_ns / 1e9}
         if findings:
             return findings.verdict(evidence, f"in {counted(counts['cached'], 'cache hit')}, ")
-        if min(counts["cached"], evidence["replaced"]) < FEWEST:
+        overwritten = len(replaced - {-1})
+        if min(counts["cached"], overwritten) < FEWEST:
             why = (
                 f"too little caching to check: {counted(counts['cached'], 'cache hit')} on "
-                f"{counted(evidence['replaced'], 'overwritten value')}; enable client-side caching "
+                f"{counted(overwritten, 'overwritten value')}; enable client-side caching "
                 "in the driver"
             )
             why = why if whole else "some of the driver's traffic was not recorded"

@@ -25,6 +25,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.base import (
     INCONSISTENT,
     Model,
@@ -270,8 +271,7 @@ def check_columns(
     return Verdict(
         valid=True,
         evidence=evidence,
-        why=f"{operations} operations on {'1 key' if several == 1 else f'{several} keys'} "
-        "are linearizable",
+        why=f"{operations:,} operations on {counted(several, 'key')} are linearizable",
     )
 
 
