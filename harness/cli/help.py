@@ -14,6 +14,8 @@ from typing import Any, Final
 
 import click
 
+from harness.printing import Styled, as_line, echo
+
 Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
 UNGROUPED: Final = "Other options"
@@ -47,13 +49,17 @@ def columns(rows: Sequence[Row], width: int) -> list[str]:
 
 
 def section(title: str, lines: Iterable[str]) -> list[str]:
-    return ["", click.style(f"{title}:", bold=True), *lines]
+    return ["", as_line(Styled(f"{title}:", bold=True)), *lines]
 
 
 def _print_short_help(ctx: click.Context, option: click.Parameter, wanted: bool) -> None:
     if wanted and not ctx.resilient_parsing:
         assert isinstance(ctx.command, GroupedHelp)
-        click.echo("\n".join(ctx.command.help_lines(ctx, short=True)), color=ctx.color)
+        for line in ctx.command.help_lines(ctx, short=True):
+            # `echo` would escape the codes of a bold heading, so the heading is styled again.
+            plain = click.unstyle(line)
+            heading, colon, rest = plain.partition(":")
+            echo(*([plain] if plain == line else [Styled(heading + colon, bold=True), rest]))
         ctx.exit()
 
 
@@ -104,7 +110,7 @@ class GroupedHelp(click.Command):
         """Return the text of `-h` if `short`, otherwise that of `--help`."""
         width = ctx.make_formatter().width
         usage = " ".join([ctx.command_path, *self.collect_usage_pieces(ctx)])
-        lines = [f"{click.style('Usage:', bold=True)} {usage}"]
+        lines = [as_line(Styled("Usage:", bold=True), f" {usage}")]
         paragraphs = inspect.cleandoc(self.help or "").split("\n\n")
         for paragraph in paragraphs[:1] if short else paragraphs:
             lines += ["", *wrapped(paragraph, width)]
