@@ -34,7 +34,7 @@ class Group(msgspec.Struct, kw_only=True):
     """Failures with the same `Signature`. `folder`: below that of the hunt. `headline`, `command`:
     of the run that shows it best, the shrunk one if there is one. `number`: of the run that showed
     it first, counted from 0, and `spent_s`: the time that the hunt had taken then. `shrunk`: None
-    as long as nobody has tried. `by_kind`: c9740fa9 started the group, which has the runs of one
+    as long as nobody has tried. `by_kind`: release 0.3 started the group, which has the runs of one
     `kind`; several such groups may have one `id`."""
 
     claim: str
@@ -76,7 +76,7 @@ class Groups:
         """Count a failure; return its group if that is new. `files`: of the run; there are none if
         they were kept before."""
         its = outcome.signature
-        # Two groups of c9740fa9 may have one id today: each keeps the runs of its own kind.
+        # Two groups of release 0.3 may have one id today: each keeps the runs of its own kind.
         fitting = [each for each in self._groups if each.includes(its) and (its.id or each == its)]
         best = min(fitting, key=lambda each: each.kind != its.kind, default=None)
         group = None if best is None else self._groups[best]
@@ -126,7 +126,7 @@ class Groups:
 
     def _name(self, its: Signature) -> str:
         """Return the name of the folder of a new group. A hunt that is resumed must derive the
-        names that it has used, so the groups of c9740fa9 are still named by their kind."""
+        names that it has used, so the groups of release 0.3 are still named by their kind."""
         name = slug(" ".join(dict.fromkeys([its.claim, its.id or its.kind, its.cause])))[:80]
         taken = {group.folder for group in self}
         return next(n for n in (name, *(f"{name}-{i}" for i in range(2, 1000))) if n not in taken)

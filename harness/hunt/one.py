@@ -24,7 +24,7 @@ PASSWORD = "HARNESS_PASSWORD"  # of the servers, in the environment: no specific
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
-    """What the failures of one group have in common; see `ViolationRecord`. Hunts of c9740fa9
+    """What the failures of one group have in common; see `ViolationRecord`. Hunts of release 0.3
     recorded no `id`, so their groups are identified by `kind`."""
 
     claim: str

@@ -233,7 +233,7 @@ def _is_keyed(value: Any) -> bool:
 
 
 def _example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
-    """Return an item of the evidence's `examples`, which programs read since d120ed1."""
+    """Return an item of the evidence's `examples`, which programs read since release 0.1."""
     return {"what": type.kind, "index": op.index, "effect": list(effect)}
 
 

@@ -1,7 +1,7 @@
 """What lies in an AZ's folder when it starts: files of format 1 become those of format 2.
 
-Format 1, first written by d120ed1, is a folder with one log, in files `meta` and `segment-…`. In
-format 2, first written by 8f14c01, a folder has several logs, and the names of files begin with
+Format 1, written by release 0.1, is a folder with one log, in files `meta` and `segment-…`. In
+format 2, written by release 0.2, a folder has several logs, and the names of files begin with
 that of their log, as in `s1-meta`. The contents are the same; `storage.migration` then converts
 them to format 3.
 
@@ -10,10 +10,10 @@ step durable before the next. As long as there is a `meta`, some of its segments
 names already, and a start goes on from there. To read the old names where they are was rejected, as
 every later release would need both ways; to copy, as it takes the disk twice.
 
-8f14c01 did not look for format 1. An AZ that it started beside such files counted as wiped, and
+Release 0.2 did not look for format 1. An AZ that it started beside such files counted as wiped, and
 nobody readmitted it: its term is still 0. That store is removed.
 
-d120ed1 erases all files of a folder that has no `meta`. So a `meta` of a wiped AZ stays there, with
+Release 0.1 erases all files of a folder that has no `meta`. So a wiped AZ keeps its `meta`, with
 which it waits for the other AZs, and erases nothing.
 """
 
@@ -33,7 +33,7 @@ from targets.memorydb_py.log.storage.records import Damaged
 from targets.memorydb_py.log.storage.segments import SEGMENT
 from targets.memorydb_py.log.store import is_of_a_store
 
-_WIPED: Final = msgspec.msgpack.encode((1, 0, None, 0))  # as d120ed1 writes it
+_WIPED: Final = msgspec.msgpack.encode((1, 0, None, 0))  # as release 0.1 writes it
 
 
 async def take_over(host: Host, logs: Sequence[str], *, create: bool) -> None:
@@ -87,7 +87,7 @@ async def _take_over_format_1(host: Host, logs: Sequence[str], old: list[str]) -
     disk.rename(META, f"{FIRST}-{META}")
     await disk.fsync_dir()
     with contextlib.suppress(OSError):  # there may be no room for it
-        await replace_meta(disk, _WIPED)  # with which d120ed1 waits
+        await replace_meta(disk, _WIPED)  # with which release 0.1 waits
     host.log(f"log: renamed the files of an earlier release to {FIRST}-*")
 
 

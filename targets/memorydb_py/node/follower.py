@@ -274,7 +274,7 @@ class Follower:
                     self._stop_before(batch, version)
                     return False
                 owned = self._moves.slots
-                if slots is not None or not owned.known:  # d120ed1 knew no other shards
+                if slots is not None or not owned.known:  # release 0.1 knew no other shards
                     owned.set(EVERY_SLOT if slots is None else from_text(slots))
             case entries.Renew(wanted):
                 return self._confirm(batch, wanted)

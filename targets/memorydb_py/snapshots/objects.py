@@ -89,7 +89,7 @@ class Directory:
 class ObjectsOf:
     """The objects of one shard in a store of several: their names begin with its name.
 
-    In format 1, first written by d120ed1, a store had one shard, and `snapshot-…` no prefix. These
+    In format 1, written by release 0.1, a store had one shard, and `snapshot-…` no prefix. These
     objects belong to the shard `FIRST` and keep their names until newer ones replace them.
     """
 

@@ -3,8 +3,8 @@
 It is an RDB file, which Redis loads too. Auxiliary fields hold the position, the log's running
 checksum up to there, a checksum of the data (as in section 4.2 of the MemoryDB paper, SIGMOD 2024),
 the primary, the engine version, and the number of this format: 3 if it has libraries of functions,
-else 2, which earlier releases read. A snapshot of format 1, first written by d120ed1, lacks the
-slots of the shard, as a shard then had all of them, and one of 8f14c01 lacks the number.
+else 2, which earlier releases read. A snapshot of format 1, first written by release 0.1, lacks the
+slots of the shard, as a shard then had all of them, and one of release 0.2 lacks the number.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Raft needs the term and the vote in it; a store that may be wiped also its incar
 members record that it knew to be committed. The base is here too, so that one rename moves it.
 The file is a list with the number of its format at the same place in every release, so that each
 can refuse what a later one wrote. In formats 1 and 2 the fields precede that number. In format 3
-they follow it, and nils precede it: 8f14c01 ignores the number, and would take all records of
+they follow it, and nils precede it: release 0.2 ignores the number, and would take all records of
 format 3 for a torn write. The nils make it set the files aside instead.
 """
 
