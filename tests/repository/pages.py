@@ -115,16 +115,21 @@ def harness_arguments(command: str) -> list[str]:
 
 
 def missing_line(sample: str, output: str, varies: str = "") -> str | None:
-    """Return the first line of a sample that the output lacks, or has at an earlier place."""
+    """Return the first line of a sample that the output lacks, or has at an earlier place.
+
+    Padding is ignored: a sample may show a terminal, whose columns are wider than a pipe's.
+    """
     printed = iter(output.splitlines())
     for line in sample.splitlines():
         if line.strip() in ("", "…"):
             continue
-        shown = re.sub(r"[\d:].*", "…", line) if varies == "wording varies" else line
+        shown = " ".join(line.split())
+        if varies == "wording varies":
+            shown = re.sub(r"[\d:].*", "…", shown)
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
             pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _any_number, pattern)
-        if not any(re.fullmatch(pattern, each.rstrip()) for each in printed):
+        if not any(re.fullmatch(pattern, " ".join(each.split())) for each in printed):
             return line
     return None
 

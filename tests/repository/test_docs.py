@@ -213,7 +213,7 @@ def test_pages_are_made_of_the_documents_and_their_links_lead_somewhere(tmp_path
     command = [sys.executable, "-m", "sphinx", "-q", "-W", "--keep-going", DOCS, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert "A tour" in (tmp_path / "tour.html").read_text()
+    assert "Tutorial" in (tmp_path / "tour.html").read_text()
 
 
 def test_every_exported_name_can_be_loaded() -> None:
