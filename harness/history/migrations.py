@@ -87,7 +87,7 @@ def upgraded(data: Data, path: Path, history: Callable[[], History]) -> Data:
     found = data.get("format", 1)
     if type(found) is not int or found < 1:
         raise UsageError(f"{path} does not describe a run: {found!r} is not a format number")
-    check_known(path, found, FORMAT, ", or judge the history alone, with --model")
+    check_known(path, found, FORMAT, ", or check only the history with --model")
     try:
         for number in range(found, FORMAT):
             data = {**_STEPS[number](data, history), "format": number + 1}

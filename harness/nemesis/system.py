@@ -49,7 +49,9 @@ class System(Generic[E_co, T_co]):
         env = self.env
         if isinstance(env, CanPartition):
             return env.network
-        assert isinstance(env, CanCutClients), "the fault is available only where links can be cut"
+        assert isinstance(env, CanCutClients), (
+            "the fault needs an environment that can partition the network"
+        )
         return env.client_network
 
     @property

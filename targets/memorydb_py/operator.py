@@ -112,7 +112,9 @@ class OperatorCommands:
                     primary, "CLUSTER", "GETSLOTMIGRATIONS", timeout_s=ASK_TIMEOUT_S
                 )
             except EnvironmentFailed:
-                under_way.append(f"unknown moves of {shard}, whose primary does not answer")
+                under_way.append(
+                    f"possible slot migrations of {shard}, whose primary is unreachable"
+                )
                 continue
             for job in jobs:
                 its = dict(zip(job[::2], job[1::2], strict=True)) if isinstance(job, list) else job

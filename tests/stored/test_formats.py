@@ -33,7 +33,7 @@ def test_a_later_run_is_refused_in_one_line(
     (line,) = capsys.readouterr().err.splitlines()
     assert line.endswith(
         f"written by a later version of harness (format {FORMAT + 1}, this one reads {FORMAT}): "
-        "update harness, or judge the history alone, with --model"
+        "update harness, or check only the history with --model"
     )
 
 

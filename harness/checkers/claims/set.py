@@ -104,20 +104,18 @@ class SetAccounting:
             return self._unknown(f"the final reads missed {counted(len(unread), 'key')}", evidence)
         if not acknowledged:
             return self._unknown("no add was acknowledged", evidence)
-        count = sum(map(len, reads.values()))
-        if LOST not in self._without:
-            why = (
-                f"all {acknowledged:,} acknowledged elements are present exactly once, and none "
-                f"was missing from a later read ({counted(count, 'read')} checked)"
-            )
-        elif UNREAD not in self._without:
-            why = f"in {counted(count, 'read')}, no unacknowledged element was read and later lost"
-        else:
-            why = (
-                f"{counted(count, 'read')} returned no duplicate element and no element that was "
-                "never added"
-            )
+        why = self._why_valid(acknowledged, counted(sum(map(len, reads.values())), "read"))
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
+
+    def _why_valid(self, acknowledged: int, reads: str) -> str:
+        if LOST not in self._without:
+            return (
+                f"all {acknowledged:,} acknowledged elements are present exactly once, and none "
+                f"was missing from a later read ({reads} checked)"
+            )
+        if UNREAD not in self._without:
+            return f"in {reads}, no unacknowledged element was read and later lost"
+        return f"{reads} returned no duplicate element and no element that was never added"
 
     def _unknown(self, why: str, evidence: dict[str, Any]) -> Verdict:
         return Verdict(valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence)
