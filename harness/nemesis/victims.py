@@ -71,7 +71,12 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
             raise Skipped(f"{victim} is already stopped")
         return victim
     if victim.startswith("helper "):
-        spare = [p for p in system.helpers if p not in system.down and system.tolerated([p])]
+        if not system.helpers:
+            raise Skipped("the target has no auxiliary process")
+        running = [p for p in system.helpers if p not in system.down]
+        if not running:
+            raise Skipped("no auxiliary process is running")
+        spare = [p for p in running if system.tolerated([p])]
         if not spare:
             raise Skipped("losing an auxiliary process would exceed the target's fault tolerance")
         return _nth([p for p in spare if _can_elect_without(p, system)] or spare, victim)

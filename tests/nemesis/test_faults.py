@@ -375,7 +375,14 @@ def test_a_victim_that_is_down_is_replaced_or_the_fault_is_skipped() -> None:
     s.target.leads = None
     with pytest.raises(Skipped, match="no node is known to be the primary"):
         victims.resolve("primary", s)
-    with pytest.raises(Skipped, match="no process other than a node"):
+    with pytest.raises(Skipped, match="the target has no auxiliary process"):
+        victims.resolve("helper 1", s)
+    s.env.processes["log1"] = "log1"
+    s.target.tolerates = lambda out, cut: False
+    with pytest.raises(Skipped, match="would exceed the target's fault tolerance"):
+        victims.resolve("helper 1", s)
+    s.down.add("log1")
+    with pytest.raises(Skipped, match="no auxiliary process is running"):
         victims.resolve("helper 1", s)
 
 
