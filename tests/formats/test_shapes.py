@@ -145,7 +145,7 @@ def test_set_and_get_remain_operations_of_a_hash(check, model):
 
 def test_writes_without_values_are_refused_and_writes_alone_prove_nothing(check):
     code, printed = check(table("a,write,x,,0,5", "b,read,x,,6,7"), name="h.csv")
-    assert (code, "no write has a value" in printed) == (254, True)
+    assert (code, "no write operation has a value" in printed) == (254, True)
     code, printed = check(table("a,write,x,1,0,5"), name="h.csv")
     assert (code, "no read returned a value" in printed) == (2, True)
 

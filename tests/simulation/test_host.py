@@ -226,7 +226,7 @@ def test_missing_files_and_invalid_arguments_are_errors(run: Run) -> None:
                 nonsense()
             assert invalid.value.errno == errno.EINVAL
         for name in ("", ".", "..", "a/b", "../f", "n" * 256):
-            with pytest.raises(ValueError, match="flat"):
+            with pytest.raises(ValueError, match="not a valid file name"):
                 disk.append(name, b"")
 
     run(main)

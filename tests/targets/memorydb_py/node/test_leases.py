@@ -310,7 +310,7 @@ def test_backoff_is_longer_than_the_lease_however_clocks_err() -> None:
     """Settings whose leases could overlap, given the clock drift allowed, are refused."""
     Settings.parse({})
     assert Settings().backoff_ms >= (600 / 0.8 + 20) * 1.2
-    with pytest.raises(ValueError, match=r"backoff-ms=600: .* must be at least"):
+    with pytest.raises(ValueError, match="backoff-ms=600: must be at least 924 "):
         Settings.parse({"backoff-ms": "600"})
     with pytest.raises(ValueError, match="must be at least"):
         Settings.parse({"lease-ms": "900"})
