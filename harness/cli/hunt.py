@@ -154,8 +154,8 @@ def _hunt(found: Found, folder: Path, who: Workers) -> Found:
     except KeyboardInterrupt as e:
         with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
             found = begun(folder)
-            write_page(found, folder)
-            print_hunt(found, folder)
+            write_page(found, folder, interrupted=True)
+            print_hunt(found, folder, interrupted=True)
         again = f"harness hunt --resume {shlex.quote(shown(folder))}"
         raise Interrupted(f"interrupted; to continue, run: {again}") from e
 

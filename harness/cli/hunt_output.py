@@ -19,7 +19,7 @@ from harness.hunt.selftest import NO_BUG, Hunt
 from harness.printing import Styled, echo
 from harness.results import Run
 from harness.titles import title
-from harness.verdicts import CODES, WORDS
+from harness.verdicts import WORDS
 
 
 class HuntProgress:
@@ -67,11 +67,11 @@ def _totals(found: Found) -> str:
     return f"{counted(found.runs, 'run')} in {found.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
 
 
-def print_hunt(found: Found, folder: Path) -> None:
+def print_hunt(found: Found, folder: Path, *, interrupted: bool = False) -> None:
     """Print the groups of failures, the totals, and the path of the hunt's page."""
     crashes = f"a process exited unexpectedly in {counted(found.crashed, 'run')}"
     if screen.is_terminal():
-        _print_screen(found, folder, crashes)
+        _print_screen(found, folder, crashes, interrupted=interrupted)
         return
     rows = [("runs", "violation", "command to reproduce")]
     rows += [(str(group.times), group.what, group.command) for group in found.groups]
@@ -89,7 +89,7 @@ def print_hunt(found: Found, folder: Path) -> None:
     echo(f"report      {shown(folder / PAGE)}")
 
 
-def _print_screen(found: Found, folder: Path, crashes: str) -> None:
+def _print_screen(found: Found, folder: Path, crashes: str, *, interrupted: bool) -> None:
     for group in found.groups:
         heading = Styled(f"{title(group.claim)} [{group.claim}]", bold=True)
         text = f"{counted(group.times, 'run')}: {group.headline}"
@@ -100,14 +100,16 @@ def _print_screen(found: Found, folder: Path, crashes: str) -> None:
         screen.show(paragraph("crashed", crashes, shown(folder / CRASHED)))
     if found.error:
         screen.show(paragraph("error", f"most recent: {found.error}"))
-    verdict = next(WORDS[valid] for valid, code in CODES.items() if code == found.exit_code)
+    verdict = WORDS[found.verdict(interrupted=interrupted)]
     if found.groups:
         kinds = counted(len(found.groups), "distinct failure")
         reason = f"Found {kinds}. The first: {found.groups[0].headline}"
-    elif verdict == "valid":
+    elif found.conclusive_runs:
         reason = "No violation was found."
     else:
         reason = "No run reached a valid or invalid verdict."
+    if interrupted:
+        reason = f"Interrupted. {reason}"
     subject = f"{found.asked.spec.system}, {_totals(found)}"
     screen.show(copyable("report", shown(folder / PAGE)), closing(verdict, subject, reason))
 

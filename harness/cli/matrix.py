@@ -236,7 +236,8 @@ def _run_all(
         pool.shutdown(wait=False, cancel_futures=True)
         where.interrupt()
         if _has_screen(outputs) and outputs.finished:
-            outputs.close(f"{len(codes)} of {len(cells)} runs finished", errors=len(failed))
+            runs = f"{len(codes)} of {len(cells)} runs finished"
+            outputs.close(runs, errors=len(failed), interrupted=True)
         raise Interrupted(
             f"interrupted; to continue, run: harness matrix --resume {shlex.quote(shown(folder))}"
         ) from e

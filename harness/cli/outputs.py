@@ -266,9 +266,12 @@ class Outputs:
         echo()
         self.close(runs, with_links=True)
 
-    def close(self, runs: str, *, errors: int = 0, with_links: bool = False) -> None:
+    def close(
+        self, runs: str, *, errors: int = 0, with_links: bool = False, interrupted: bool = False
+    ) -> None:
         """Print the closing block of several runs on a terminal, with the first of the worst runs.
-        `errors`: the number of runs that ended without a verdict."""
+        `errors`: the number of runs that ended without a verdict. An `interrupted` series is at
+        best unknown."""
         valid = worst(results.valid for results, _, _ in self._checked)
         reasons = [f"{counted(errors, 'run')} ended with an error."] if errors else []
         worst_runs = [run for run in self._checked if run[0].valid == valid and valid is not True]
@@ -280,7 +283,10 @@ class Outputs:
             reasons.append(f"First {WORDS[valid]} run ({which}): {results.headline or results.why}")
         if len({record.spec.directory_name for _, _, record in self._checked}) == 1:
             reasons.append(self._seeds() if len(worst_runs) > 1 else "")
-        if worst_runs and not errors and all(each.code == PASSED for each in self.finished):
+        if interrupted:
+            valid = worst([valid, UNKNOWN])
+            reasons.insert(0, "Interrupted.")
+        elif worst_runs and not errors and all(each.code == PASSED for each in self.finished):
             reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
         totals = ": ".join(filter(None, (runs, self._counts())))
         screen.show(closing("error" if errors else WORDS[valid], totals, *reasons))

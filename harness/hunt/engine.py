@@ -28,7 +28,7 @@ from harness.inputs.code import said
 from harness.inputs.files import to_utf8
 from harness.results import write_json
 from harness.spec import Spec
-from harness.verdicts import FAILED, PASSED, UNDECIDED, UNKNOWN, WORDS
+from harness.verdicts import CODES, UNKNOWN, WORDS, Valid
 
 FILE, RUNS = "hunt.json", "runs.jsonl"
 FORMAT: Final = 1
@@ -73,11 +73,18 @@ class Found(msgspec.Struct, kw_only=True):
         return sum(self.verdicts.values())
 
     @property
-    def exit_code(self) -> int:
+    def conclusive_runs(self) -> int:
+        return self.runs - self.verdicts[WORDS[UNKNOWN]]
+
+    def verdict(self, *, interrupted: bool = False) -> Valid:
+        """Return the verdict of the hunt. An interrupted hunt is at best unknown."""
         if self.groups:
-            return FAILED
-        judged = self.runs - self.verdicts[WORDS[UNKNOWN]]
-        return PASSED if judged else UNDECIDED
+            return False
+        return True if self.conclusive_runs and not interrupted else UNKNOWN
+
+    @property
+    def exit_code(self) -> int:
+        return CODES[self.verdict()]
 
 
 class Ended(msgspec.Struct, frozen=True):

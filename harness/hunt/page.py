@@ -17,7 +17,7 @@ from harness.printing import command_line
 from harness.report.template import rendered
 from harness.results import write_whole
 from harness.spec import FLAGS
-from harness.verdicts import FAILED, PASSED, WORDS
+from harness.verdicts import WORDS
 
 PAGE: Final = "index.html"
 
@@ -51,13 +51,14 @@ class Failure(NamedTuple):
     test: RegressionTest | None
 
 
-def write_page(found: Found, folder: Path) -> None:
+def write_page(found: Found, folder: Path, *, interrupted: bool = False) -> None:
     """Write the page into the folder of the hunt. Raises `HistoryError`."""
     page = rendered(
         Path(__file__).with_name("hunt.html.j2"),
         found=found,
         spec=found.asked.spec,
-        verdict={FAILED: "invalid", PASSED: "valid"}.get(found.exit_code, "unknown"),
+        verdict=WORDS[found.verdict(interrupted=interrupted)],
+        interrupted=interrupted,
         command=command(found.asked),
         resume=command_line(["harness", "hunt", "--resume", str(folder), "--for", _longer(found)]),
         failures=[_failure(group, folder) for group in found.groups],

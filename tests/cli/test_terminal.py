@@ -20,11 +20,11 @@ import msgspec
 import pytest
 
 from harness import campaign
-from harness.cli import interrupts, run_command, screen, text
+from harness.cli import interrupts, matrix, run_command, screen, text
 from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
 from harness.cli.run_output import print_verdict
 from harness.history.record import Verdict
-from harness.hunt import away
+from harness.hunt import away, engine
 from harness.hunt.engine import Asked, Found
 from harness.hunt.groups import PROGRESS, Group
 from harness.hunt.selftest import Hunt
@@ -202,6 +202,39 @@ def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path
     assert shown_by(lambda: print_bug(hunts[1]))[0].startswith("missed    b: triggered 0 times")
     lines = shown_by(lambda: print_selftest("memorydb", hunts))
     assert closing(lines) == "failed memorydb: found 1 of 2 deliberate bugs Not found: b."
+
+
+@pytest.mark.parametrize("verdict", ["unknown", "invalid"])
+def test_an_interrupted_hunt_is_never_valid(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, verdict: str
+) -> None:
+    def interrupted(hunt: engine.Hunt, workers: object) -> None:
+        hunt._found.verdicts["valid"] = 3
+        if verdict == "invalid":
+            hunt._found.groups = [Group(claim="set", kind="set", folder="set", headline="Lost",
+                                        command="harness run", number=0, spent_s=1.0)]  # fmt: skip
+        hunt._write()
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(engine.Hunt, "go", interrupted)
+    code, lines = printed("hunt --target redis-model --at-once 1")
+    assert code == 130
+    assert re.search(f"{RULE} {verdict} redis-model, 3 runs .* Interrupted. ", words(lines))
+    (page,) = folder.glob("results/hunt/2*/index.html")
+    assert f'<p class="head-run"><span class="tag {verdict}">' in page.read_text()
+    assert "<h1>Interrupted. " in page.read_text()
+
+
+def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -> None:
+    def first_only(futures: dict, total: int, *, quiet: bool) -> Iterator[object]:
+        yield next(iter(futures))
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(matrix, "_with_progress", first_only)
+    options = "--target redis-model --seeds 2 --jobs 1 -- --env simulated --time-limit 1"
+    code, lines = printed(f"matrix {options}")
+    assert code == 130
+    assert f"{RULE} unknown 1 of 2 runs finished: 1 valid Interrupted." in words(lines)
 
 
 def test_a_hunt_shows_the_progress_of_minimizing(

@@ -98,4 +98,4 @@ def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_pat
     monkeypatch.setattr(Hunt, "_begin", interrupt)
     run_command(["hunt", "--target", "memorydb", "--at-once", "1"])
     (path,) = tmp_path.glob(f"results/hunt/2*/{page.PAGE}")
-    assert "No run was conclusive" in text_of(path)
+    assert "Interrupted. No run was conclusive" in text_of(path)
