@@ -241,6 +241,15 @@ class Outputs:
                 self.explained_interruption = screen.is_terminal()
         return Interrupted(f"interrupted; the report of the partial run is {shown(folder.report)}")
 
+    def interrupted_between_runs(self) -> Interrupted:
+        """Summarize the finished runs of a series on a terminal, and return the error to raise."""
+        runs = counted(len(self._checked), "run")
+        if self.form == "text" and screen.is_terminal():
+            echo()
+            self.close(f"{runs} finished", with_links=True, interrupted=True)
+            self.explained_interruption = True
+        return Interrupted(f"interrupted after {runs}; the remaining runs were not started")
+
     def end(self) -> None:
         """Write JUnit where only the whole of it can be written, as to a pipe."""
         if self.junit is not None and not is_replaceable(self.junit):

@@ -421,11 +421,14 @@ def command(
     workload = played(given["workload"], given["driver"])
     name = directory_name(system_name(given["target"], given["program"]), workload, faults)
     last = test_count or (None if repeat else 1)
+    interrupted = False
     for i in itertools.count() if last is None else range(last):
         begun = outputs.begin(name)
+        if interrupted:
+            raise outputs.interrupted_between_runs()
         spec = make_spec(first_seed + i, **given)
         folder = plan_run(results_dir, spec.directory_name)
-        results = _run_one(spec, folder, password, outputs, trace=trace)
+        results, interrupted = _run_one(spec, folder, password, outputs, trace=trace)
         failed = outputs.add(begun, results, folder).code == FAILED
         if repeat and results.valid is False and (failed or spec.expect == "invalid"):
             break
@@ -550,7 +553,9 @@ def refuse_unused(commands: dict[str, str], nemesis: str, plan: str | None) -> N
 
 def _run_one(
     spec: Spec, folder: Run, password: str | None, outputs: Outputs, *, trace: bool
-) -> Results:
+) -> tuple[Results, bool]:
+    """Return the results of a complete run, and whether Ctrl-C was pressed too late to shorten the
+    run. Raises `Interrupted` for a partial run, and if the checks were skipped."""
     try:
         with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
             results = campaign.run(
@@ -558,7 +563,8 @@ def _run_one(
                 before_checking=ctrl_c.before_checking,
             )  # fmt: skip
     except KeyboardInterrupt as e:
+        # Only a complete run can be valid: Ctrl-C came while its servers were being stopped.
+        if folder.report.exists() and (results := folder.read_results()).valid is True:
+            return results, True
         raise outputs.interrupted(folder) from e
-    if ctrl_c.count:  # pressed while the history was being checked
-        raise outputs.interrupted(folder)
-    return results
+    return results, ctrl_c.count > 0

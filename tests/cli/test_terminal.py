@@ -270,25 +270,60 @@ def ctrl_c(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], None]]:
     assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
 
 
-@pytest.mark.parametrize("presses", [1, 2])
-def test_checking_survives_the_first_ctrl_c_but_not_the_second(
-    ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch, presses: int
-) -> None:
+@pytest.fixture
+def while_checking(
+    ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch
+) -> Callable[[int], None]:
+    """Return a function that schedules a number of Ctrl-C presses for the start of the checks."""
     judge = campaign.judge
 
-    def interrupted(*args: object) -> campaign.Judged:
-        for _ in range(presses):
-            ctrl_c()
-        return judge(*args)
+    def schedule(presses: int) -> None:
+        def interrupted(*args: object) -> campaign.Judged:
+            for _ in range(presses):
+                ctrl_c()
+            return judge(*args)
 
-    monkeypatch.setattr(campaign, "judge", interrupted)
+        monkeypatch.setattr(campaign, "judge", interrupted)
+
+    return schedule
+
+
+@pytest.mark.parametrize("phase", ["cleanup", "checks"])
+def test_a_complete_run_is_reported_as_usual_despite_ctrl_c(
+    while_checking: Callable[[int], None],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    phase: str,
+) -> None:
+    execute = campaign.execute
+
+    def interrupted(*args: object, **named: object) -> None:
+        execute(*args, **named)
+        raise KeyboardInterrupt
+
+    if phase == "cleanup":
+        monkeypatch.setattr(campaign, "execute", interrupted)
+    else:
+        while_checking(1)
+    assert run_command([*VALID.split(), "--junit", "j.xml"]) == 0
+    out, err = capsys.readouterr()
+    assert out.startswith("valid ")
+    assert "interrupted" not in err + Path("j.xml").read_text()
+
+
+def test_ctrl_c_during_the_checks_ends_a_series(while_checking: Callable[[int], None]) -> None:
+    while_checking(1)
+    code, lines = printed(f"{VALID} --test-count 3 --junit j.xml")
+    assert (code, closing(lines)) == (130, "unknown 1 run finished: 1 valid Interrupted.")
+    assert "interrupted after 1 run; the remaining runs" in Path("j.xml").read_text()
+
+
+def test_a_second_ctrl_c_ends_the_checks(while_checking: Callable[[int], None]) -> None:
+    while_checking(2)
     code, lines = printed(f"{VALID} --junit j.xml")
     assert code == 130
     assert "interrupted" in Path("j.xml").read_text()
-    if presses == 1:
-        assert re.match(r"valid .* Interrupted\. No check failed", closing(lines))
-    else:
-        assert lines[-1].startswith("harness: interrupted before a verdict; check the history")
+    assert lines[-1].startswith("harness: interrupted before a verdict; check the history")
 
 
 def test_a_second_ctrl_c_during_cleanup_skips_the_checks(ctrl_c: Callable[[], None]) -> None:
