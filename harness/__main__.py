@@ -13,7 +13,8 @@ def _as_ctrl_c(number: int, frame: FrameType | None) -> None:
 
 def main() -> None:
     """Run the command line and exit with its exit code. SIGTERM and SIGHUP, unless they are
-    ignored, end it as Ctrl-C does: what was started is stopped, and the report is written."""
+    ignored, count as Ctrl-C: the first signal stops the servers before the history is checked, and
+    a second signal skips the checks."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, _as_ctrl_c)

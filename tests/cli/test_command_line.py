@@ -20,6 +20,7 @@ import pytest
 from harness.binaries import find_server
 from harness.cli import run_command, text
 from targets.replicated import operator
+from tests.conftest import processes_of
 from tests.support.conditions import PROGRESS, closed_port, recorded, wait_until
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
@@ -372,6 +373,40 @@ def test_a_signal_stops_everything_and_what_was_recorded_is_reported(
         code, out, _ = harness("check", str(newest(nothing_left)))
         assert code in (1, 2) or (phase, code) == ("end", 0), out  # all that is judged was there
         assert "Traceback" not in out
+
+
+ENDLESS_CHECKS = """
+import pathlib, time
+from harness import __main__, campaign
+
+def judge(*args):
+    time.sleep(0.2)  # longer than SAME_PRESS_S, so that the next signal counts
+    pathlib.Path("checking").touch()
+    time.sleep(600)
+
+campaign.judge = judge
+__main__.main()
+"""
+
+
+@pytest.mark.real
+def test_sigterm_stops_the_servers_before_the_checks_and_a_second_one_skips_them(
+    nothing_left: Path,
+) -> None:
+    command = [sys.executable, "-c", ENDLESS_CHECKS, "run", "--time-limit", "600"]
+    with subprocess.Popen(command, cwd=nothing_left, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            wait_until(lambda: b'"ok"' in recorded(nothing_left / "results"))
+            assert len(processes_of(nothing_left)) > 3
+            process.terminate()
+            wait_until((nothing_left / "checking").exists)
+            assert len(processes_of(nothing_left)) == 1, "only the harness is left"
+            process.terminate()
+            _, err = process.communicate(timeout=30)
+        finally:
+            process.kill()
+    assert process.returncode == 130
+    assert "interrupted before a verdict" in err
 
 
 @pytest.mark.real
