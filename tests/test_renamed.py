@@ -55,6 +55,12 @@ def test_an_old_import_warns_once_and_names_what_there_is_now(old: str) -> None:
     assert caught[0].filename == "<string>", "the line that has to change"
 
 
+@pytest.mark.parametrize("name", ["print_verdict", "print_line", "TERMS", "COLOUR", "shown"])
+def test_the_printing_helpers_of_release_0_3_can_be_imported(name: str) -> None:
+    with warnings.catch_warnings(action="ignore"):
+        assert hasattr(importlib.import_module("harness.cli.text"), name)
+
+
 def test_what_never_was_is_no_old_name() -> None:
     with pytest.raises(ImportError, match="cannot import name 'Nowhere'"):
         exec("from harness.generators import Nowhere", {})

@@ -7,10 +7,12 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from time import monotonic
+from typing import TYPE_CHECKING
 from unicodedata import combining, east_asian_width
 
 import click
 
+from harness import renamed
 from harness.cli import screen
 from harness.cli.screen import COLOUR as COLOUR  # was defined here
 from harness.cli.stdout import Lasting as Lasting  # was defined here
@@ -113,3 +115,7 @@ def shown(path: Path) -> str:
         return str(path.resolve().relative_to(Path.cwd()))
     except ValueError:
         return str(path)
+
+
+if not TYPE_CHECKING:  # mypy must not accept the old names
+    __getattr__ = renamed.names(__name__)
