@@ -19,6 +19,7 @@ from harness.cli.matrix_state import Matrix, Progress, read_matrix, unfinished
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
+from harness.cli.run_output import links
 from harness.cli.text import RESULTS, LiveLine, shown
 from harness.errors import Interrupted, UsageError
 from harness.history.sentences import counted
@@ -263,6 +264,15 @@ def _with_progress(
             yield future
 
 
+def _links(entry: Entry, folder: Path) -> dict[str, str]:
+    """Return a run's report path and the command that repeats the run, if it has a report."""
+    run = Run(folder / entry.path)
+    if not entry.path or not run.report.exists():
+        return {}
+    paths = links(run, run.read_record())
+    return {name: paths[name] for name in ("report", "again")}
+
+
 def _print_screen(found: Sequence[Entry], folder: Path, outputs: Outputs) -> None:
     """Print the table, the first run of each kind of failure, and the verdict last."""
     echo()
@@ -276,10 +286,8 @@ def _print_screen(found: Sequence[Entry], folder: Path, outputs: Outputs) -> Non
         label = Styled(first.verdict, screen.COLOUR.get(first.verdict, "red"))
         heading = Styled(f"{group.what} ({counted(len(group.runs), 'run')})", bold=True)
         screen.show([()], screen.paragraph(label, heading, first.why))
-        run = Run(folder / first.path)
-        if first.path and run.report.exists():
-            screen.show(screen.copyable("report", shown(run.report)))
-            screen.show(screen.copyable("again", run.read_record().command))
+        for name, text in _links(first, folder).items():
+            screen.show(screen.copyable(name, text))
     screen.show([()], screen.copyable("all runs", shown(folder / "index.html")))
     errors = sum(each.verdict == "error" for each in found)
     outputs.close(counted(len(found), "run"), errors=errors)
@@ -294,9 +302,7 @@ def _print(found: Sequence[Entry], folder: Path) -> None:
         first = group.runs[0]
         echo()
         echo(f"{len(group.runs)} x {group.what}: {first.why}")
-        run = Run(folder / first.path)
-        if first.path and run.report.exists():
-            echo(f"  report  {shown(run.report)}")
-            echo(f"  again   {run.read_record().command}")
+        for name, text in _links(first, folder).items():
+            echo(f"  {name:8}{text}")
     echo()
     echo(f"all runs  {shown(folder / 'index.html')}")

@@ -22,6 +22,7 @@ import pytest
 from harness import campaign
 from harness.cli import interrupts, matrix, run_command, screen, text
 from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
+from harness.cli.outputs import Outputs
 from harness.cli.run_output import print_verdict
 from harness.history.record import Verdict
 from harness.hunt import away, engine
@@ -29,6 +30,7 @@ from harness.hunt.engine import Asked, Found
 from harness.hunt.groups import PROGRESS, Group
 from harness.hunt.selftest import Hunt
 from harness.results import Run, find_run
+from harness.results.listing import entries
 from harness.titles import title
 
 RUN = "run --target redis-model --env simulated --workload set --rate 100 --seed 1"
@@ -223,6 +225,19 @@ def test_an_interrupted_hunt_is_never_valid(
     (page,) = folder.glob("results/hunt/2*/index.html")
     assert f'<p class="head-run"><span class="tag {verdict}">' in page.read_text()
     assert "<h1>Interrupted. " in page.read_text()
+
+
+def test_a_matrix_quotes_control_characters_in_its_commands(
+    invalid: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root = invalid.path.parent
+    found = entries(root)
+    record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
+    monkeypatch.setattr(Run, "read_record", lambda run: record)
+    matrix._print(found, root)
+    lines = shown_by(lambda: matrix._print_screen(found, root, Outputs()))
+    for output in (capsys.readouterr().out.splitlines(), lines):
+        assert r"again harness run --plan $'a\tb'" in words(output)
 
 
 def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -> None:
