@@ -11,6 +11,7 @@ import pytest
 from selenium.webdriver import Chrome
 
 from harness import campaign, demo
+from harness.cli import run_command
 from harness.demo import SIDES, Side, drawing, vanilla
 from harness.demo.outcome import Outcome, panels_of, play
 from harness.demo.page import write_page
@@ -190,3 +191,9 @@ def test_the_page_is_legible_in_a_browser(
     assert page.value("document.documentElement.scrollWidth") <= NARROW
     assert page.complaints() == []
     assert page.barriers() == []
+
+
+def test_the_help_says_that_the_scenario_is_the_same(capsys: pytest.CaptureFixture[str]) -> None:
+    """The two databases fail over in different ways, so only the scenario is the same."""
+    assert run_command(["demo", "--help"]) == 0
+    assert "the same scenario" in capsys.readouterr().out

@@ -26,8 +26,8 @@ from harness.demo import run
 def command(binary: str | None, results_dir: Path) -> int:
     """Show a lost read on Redis, and how MemoryDB prevents it.
 
-    Runs the same failover on a real redis-server and on the reference MemoryDB. On Redis, a client
-    reads a value that the failover then loses. On MemoryDB, that read blocks. A third run shows
+    Runs the same scenario on a real redis-server and on the reference MemoryDB. On Redis, a client
+    reads a value that a failover then loses. On MemoryDB, that read blocks. A third run shows
     that reads at a MemoryDB primary are linearizable, while reads at a replica can be stale until
     the replica catches up.
 
