@@ -17,10 +17,13 @@ import json
 import re
 import shlex
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
 import msgspec
+
+COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # of each verdict
 
 # Controls (C0, DEL, C1), separators of lines, marks of direction, halves of characters, and what
 # is no character at all. The joiners of emoji and of Persian words stay.
@@ -60,6 +63,14 @@ def as_line(*parts: str | Styled) -> str:
         for part in parts
     )
     return _COMMAND.sub(lambda found: f"{found[1] or ''}\\x{ord(found[0][-1]):02x}", line)
+
+
+def shown(path: Path) -> str:
+    """Return a path relative to the working directory, if it is inside it."""
+    try:
+        return str(path.resolve().relative_to(Path.cwd()))
+    except ValueError:
+        return str(path)
 
 
 def command_line(words: Iterable[str]) -> str:

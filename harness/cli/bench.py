@@ -13,8 +13,8 @@ from harness.bench.page import write as write_bench
 from harness.bench.servers import choose
 from harness.bench.shapes import shapes
 from harness.cli.parameters import Command, Time
-from harness.cli.text import RESULTS, LiveLine, shown
-from harness.printing import echo
+from harness.cli.text import RESULTS, LiveLine
+from harness.printing import echo, shown
 from harness.results import plan_run
 from harness.spec import parse_counts
 

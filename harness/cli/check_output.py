@@ -16,10 +16,10 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import holds, witness_size, witnesses
 from harness.cli import screen
 from harness.cli.run_output import check_counts, check_lines, print_checks
-from harness.cli.screen import COLOUR, closing, copyable, paragraph
+from harness.cli.screen import closing, copyable, paragraph
 from harness.history.record import Results
 from harness.history.sentences import counted
-from harness.printing import Styled, as_shown, echo, echo_data
+from harness.printing import COLOUR, Styled, as_shown, echo, echo_data
 from harness.verdicts import USAGE, WORDS
 
 NUMBERS: Final = (2, 4)  # columns of the table

@@ -19,13 +19,14 @@ from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
-from harness.cli.text import RESULTS, LiveLine, shown
+from harness.cli.text import RESULTS, LiveLine
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.hunt.draws import NOWHERE, Draws
 from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
 from harness.hunt.executors import Workers, workers
 from harness.hunt.one import PASSWORD
 from harness.hunt.page import write_page
+from harness.printing import shown
 from harness.registry import load
 from harness.results import plan_run
 from harness.running.assembly import assemble

@@ -9,14 +9,14 @@ from pathlib import Path
 from harness.cli import screen
 from harness.cli.run_output import check_lines, print_checks
 from harness.cli.screen import closing, copyable, paragraph
-from harness.cli.text import LiveLine, shown
+from harness.cli.text import LiveLine
 from harness.errors import HarnessError
 from harness.history.sentences import counted, listed
 from harness.hunt.engine import Found
 from harness.hunt.groups import CRASHED, PROGRESS, Group
 from harness.hunt.page import PAGE
 from harness.hunt.selftest import NO_BUG, Hunt
-from harness.printing import Styled, echo
+from harness.printing import Styled, echo, shown
 from harness.results import Run
 from harness.titles import title
 from harness.verdicts import WORDS

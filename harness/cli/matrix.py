@@ -20,11 +20,11 @@ from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
 from harness.cli.run_output import links
-from harness.cli.text import RESULTS, LiveLine, shown
+from harness.cli.text import RESULTS, LiveLine
 from harness.errors import Interrupted, UsageError
 from harness.history.sentences import counted
 from harness.hunt.executors import workers
-from harness.printing import Styled, echo
+from harness.printing import COLOUR, Styled, echo, shown
 from harness.report.overview import grouped, table, write_overview
 from harness.results import Run, plan_run, write_json
 from harness.results.listing import FAILED, Entry, entries
@@ -283,7 +283,7 @@ def _print_screen(found: Sequence[Entry], folder: Path, outputs: Outputs) -> Non
             echo(line)
     for group in grouped(found):
         first = group.runs[0]
-        label = Styled(first.verdict, screen.COLOUR.get(first.verdict, "red"))
+        label = Styled(first.verdict, COLOUR.get(first.verdict, "red"))
         heading = Styled(f"{group.what} ({counted(len(group.runs), 'run')})", bold=True)
         screen.show([()], screen.paragraph(label, heading, first.why))
         for name, text in _links(first, folder).items():

@@ -18,15 +18,14 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli import screen
 from harness.cli.run_output import links, print_line, print_verdict
-from harness.cli.screen import COLOUR, VERBOSE, closing, copyable
-from harness.cli.text import shown
+from harness.cli.screen import VERBOSE, closing, copyable
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import counted, listed
 from harness.history.wording import named
 from harness.inputs import code as users_code
 from harness.judging.gate import Gate, Outcome, read_baseline
-from harness.printing import command_line, echo, echo_json
+from harness.printing import COLOUR, command_line, echo, echo_json, shown
 from harness.report.junit import Suite, write_junit
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable

@@ -8,8 +8,8 @@ import click
 
 from harness import campaign
 from harness.cli.parameters import Command
-from harness.cli.text import LiveLine, shown
-from harness.printing import echo
+from harness.cli.text import LiveLine
+from harness.printing import echo, shown
 from harness.results import find_run
 
 

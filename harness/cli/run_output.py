@@ -8,12 +8,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from harness.cli import screen
-from harness.cli.screen import COLOUR, Line, closing, copyable, paragraph
-from harness.cli.text import shown
+from harness.cli.screen import Line, closing, copyable, paragraph
 from harness.history.record import Results, RunRecord, Verdict
 from harness.history.sentences import counted
 from harness.history.wording import named
-from harness.printing import Styled, command_line, echo
+from harness.printing import COLOUR, Styled, command_line, echo, shown
 from harness.results import Run
 from harness.spec import APPLICATION
 from harness.titles import title

@@ -13,7 +13,7 @@ from typing import Final, TextIO
 
 import click
 
-from harness.printing import Styled, as_shown, echo
+from harness.printing import COLOUR, Styled, as_shown, echo
 
 Line = Sequence[str | Styled]  # the arguments of `echo`
 
@@ -21,7 +21,6 @@ INDENT: Final = 10  # the column in which the text after a label begins
 MAX_WIDTH: Final = 120  # longer rows of prose are hard to read
 MIN_TEXT_WIDTH: Final = 20
 MAX_REASON_ROWS: Final = 4  # for each sentence of the closing block, so that it fits on a screen
-COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 _VERBOSE: Final = "harness.verbose"
 
 VERBOSE = click.option(

@@ -14,9 +14,10 @@ import click
 
 from harness import renamed
 from harness.cli import screen
-from harness.cli.screen import COLOUR as COLOUR  # was defined here
 from harness.cli.stdout import Lasting as Lasting  # was defined here
+from harness.printing import COLOUR as COLOUR  # was defined here
 from harness.printing import as_line
+from harness.printing import shown as shown  # was defined here
 
 RESULTS = click.option(
     "--results",
@@ -107,14 +108,6 @@ def _fitting(line: str, room: int) -> str:
         if room < 0:
             return line[:place]
     return line
-
-
-def shown(path: Path) -> str:
-    """Return a path relative to the working directory, if it is inside it."""
-    try:
-        return str(path.resolve().relative_to(Path.cwd()))
-    except ValueError:
-        return str(path)
 
 
 if not TYPE_CHECKING:  # mypy must not accept the old names

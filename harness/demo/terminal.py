@@ -10,10 +10,9 @@ from typing import Final
 
 from harness.demo.outcome import Outcome, panels_of
 from harness.demo.transcript import Notice
-from harness.printing import Styled, echo
+from harness.printing import COLOUR, Styled, echo, shown
 
 COLUMNS: Final = 80
-_COLOURS: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 
 
 def print_run(outcome: Outcome) -> None:
@@ -34,7 +33,7 @@ def print_run(outcome: Outcome) -> None:
     if outcome.results is None:
         echo("  This run did not complete.")
     else:
-        echo(f"report  {_shown(outcome.run.report)}")
+        echo(f"report  {shown(outcome.run.report)}")
     echo()
 
 
@@ -49,12 +48,7 @@ def print_summary(outcomes: Sequence[Outcome], page: Path) -> None:
             first, *rest = textwrap.wrap(
                 panel.conclusion, COLUMNS - indent, break_on_hyphens=False, break_long_words=False
             )
-            echo(title, Styled(verdict, _COLOURS[panel.word], bold=True), first)
+            echo(title, Styled(verdict, COLOUR[panel.word], bold=True), first)
             for line in rest:
                 echo(" " * indent, line)
-    echo(f"page    {_shown(page)}")
-
-
-def _shown(path: Path) -> Path:
-    path, here = path.resolve(), Path.cwd()
-    return path.relative_to(here) if path.is_relative_to(here) else path
+    echo(f"page    {shown(page)}")
