@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from harness import campaign
-from harness.checkers.claims.application import LOST
+from harness.application.checking.checks import LOST
 from harness.checkers.claims.driver import TWICE
 from harness.drivers import BUILT_IN
 from harness.errors import HarnessError

@@ -13,6 +13,8 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from harness.application.recording.sharing import Sharing
+from harness.application.recording.shortening import shorten
 from harness.checkers.claims.promises import applicable
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
@@ -20,8 +22,6 @@ from harness.history.files import read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.judge import judge as judge_recorded
-from harness.recording.sharing import Sharing
-from harness.recording.shortening import shorten
 from harness.report.page import write_report
 from harness.results import Run, history_hash
 from harness.running.assembly import assemble

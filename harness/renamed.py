@@ -39,8 +39,51 @@ class Moved(NamedTuple):
     adapted: bool = False
 
 
+# The modules that moved into `harness.application`.
+_APPLICATION: Final = {
+    "harness.checkers.claims.application_ahead": "checking.lookahead",
+    "harness.checkers.claims.application_connections": "checking.connections",
+    "harness.checkers.claims.application_effects": "checking.effects",
+    "harness.checkers.claims.application_execution": "checking.execution",
+    "harness.checkers.claims.application_failovers": "checking.failovers",
+    "harness.checkers.claims.application_losses": "checking.rollback",
+    "harness.checkers.claims.application_model": "checking.model",
+    "harness.checkers.claims.application_operations": "checking.operations",
+    "harness.checkers.claims.application_pipelines": "checking.pipelines",
+    "harness.checkers.claims.application_present": "checking.replay_state",
+    "harness.checkers.claims.application_probes": "checking.preconditions",
+    "harness.checkers.claims.application_reordered": "checking.reordering",
+    "harness.checkers.claims.application_replay": "checking.replay",
+    "harness.checkers.claims.application_replicas": "checking.replicas",
+    "harness.checkers.claims.application_search": "checking.search",
+    "harness.checkers.claims.application_strangers": "checking.unnamed_keys",
+    "harness.checkers.claims.application_waits": "checking.blocking",
+    "harness.checkers.claims.application_words": "checking.formatting",
+    "harness.checkers.claims.application": "checking.checks",
+    "harness.checkers.claims.lost_writes": "checking.loss_summary",
+    "harness.checkers.claims.others": "checking.bypass",
+    "harness.running.application": "running.phase",
+    "harness.running.traffic": "running.traffic",
+    "harness.running.last_reading": "running.final_read",
+    "harness.running.beside": "running.existing_servers",
+    "harness.running.program": "running.program",
+    "harness.running.variables": "running.variables",
+    "harness.running.meanwhile": "running.meanwhile",
+    "harness.recording.last_reading": "recording.final_read",
+    "harness.recording": "recording",
+    **{
+        f"harness.recording.{name}": f"recording.{name}"
+        for name in (
+            "conversations", "frames", "grouping", "keys", "listings", "operations", "ordering",
+            "performed", "replies", "resp", "roles", "room", "scripts", "server", "sessions",
+            "shapes", "sharing", "shortening", "values",
+        )
+    },
+}  # fmt: skip
+
 TABLE: Final[Mapping[str, Moved]] = {
     # Modules
+    **{old: Moved(f"harness.application.{now}") for old, now in _APPLICATION.items()},
     "harness.checkers.linearizable": Moved("harness.checkers.linearizability"),
     "harness.checkers.accounting": Moved("harness.checkers.claims"),
     "harness.checkers.linearizability.fast_paths": Moved(

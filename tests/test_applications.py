@@ -16,6 +16,8 @@ import pytest
 from click.testing import CliRunner
 
 from harness import campaign
+from harness.application.running.program import Program
+from harness.application.running.variables import LEADING, variables
 from harness.checkers.claims.exit_code import ExitCode
 from harness.cli.commands import cli
 from harness.cli.run import make_spec
@@ -28,8 +30,6 @@ from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.results import Run
 from harness.running.hiding import Hider
-from harness.running.program import Program
-from harness.running.variables import LEADING, variables
 from harness.spec import Spec
 from harness.topology import Shard, Topology
 

@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 import harness
+from harness.application.running.program import Program
 from harness.checkers.claims.cache import STALE
 from harness.checkers.claims.driver import INVENTED, TWICE
 from harness.cli.commands import cli
@@ -24,7 +25,6 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
 from harness.running.driver_lines import Answer, Driver
-from harness.running.program import Program
 from harness.spec import Spec
 from harness.workloads.driven import COMMANDS
 from tests.conftest import ROOT, require

@@ -20,7 +20,7 @@ from harness.inputs.credentials import Credentials
 from harness.native._core import Traffic
 
 # A database may run for weeks beside programs that nobody tests right now. No verdict takes more
-# commands than this: see `harness.recording.room`.
+# commands than this: see `harness.application.recording.room`.
 MOST_COMMANDS: Final = 4_000_000
 MOST_BYTES: Final = 8 << 30
 
@@ -84,7 +84,7 @@ class Programs:
     async def do_record(
         self, path: str, most_bytes: int = MOST_BYTES, most_commands: int = MOST_COMMANDS
     ) -> None:
-        """Record what other programs say to the servers, see `harness.recording.frames`, until it
+        """Record what other programs say to the servers, see `recording.frames`, until it
         is too much. The file has their values, so only this user may read it, and it goes if the
         harness is killed."""
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)

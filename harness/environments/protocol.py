@@ -489,7 +489,7 @@ class ServesApplications(Environment, Protocol):
 
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         """Admit other programs. `record`: the file for what they say to the servers, see
-        `harness.recording.frames`. `tls`: they have to use TLS. Call it before `open`."""
+        `recording.frames`. `tls`: they have to use TLS. Call it before `open`."""
         ...
 
     def public_address(self, process: str) -> Address:

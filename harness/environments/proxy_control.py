@@ -112,7 +112,7 @@ class ProxyControl:
         await self.ask("secure", folder=str(folder), servers=its)
 
     async def record(self, path: Path, **most: int) -> None:
-        """Record what other programs say to the servers, see `harness.recording.frames`. `most`:
+        """Record what other programs say to the servers, see `recording.frames`. `most`:
         `most_bytes` and `most_commands` of it."""
         await self.ask("record", path=str(path), **most)
 

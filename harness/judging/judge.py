@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from harness.application.checking.bypass import OtherPrograms, explained
 from harness.checkers.claims.acknowledged import AcknowledgedOnly, Measurement, TellsDependencies
 from harness.checkers.claims.availability import Availability, hardly_served
 from harness.checkers.claims.copies import SameConsumers, SameCopies
@@ -19,7 +20,6 @@ from harness.checkers.claims.evictions import excused
 from harness.checkers.claims.exit_code import ExitCode
 from harness.checkers.claims.expiry import ByTrueTime, has_wrong_clocks
 from harness.checkers.claims.invariants import Invariants
-from harness.checkers.claims.others import OtherPrograms, explained
 from harness.checkers.claims.performance import Performance, unsent
 from harness.checkers.claims.promises import within_promises
 from harness.checkers.claims.recovery import Recovers

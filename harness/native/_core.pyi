@@ -280,7 +280,7 @@ class Traffic:
     def end(self) -> None:
         """End the thread, and close all connections."""
     def record(self, fd: int, most_bytes: int, most_commands: int) -> None:
-        """Record to an open file, see `harness.recording.frames`, and close it in the end. Stop
+        """Record to an open file, see `recording.frames`, and close it in the end. Stop
         after so many bytes or commands."""
     def heard(self) -> tuple[int, int, int]:
         """Return how many connections and commands there were, and how many of these may write."""

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from harness.checkers.claims.lost_writes import Term
+from harness.application.checking.loss_summary import Term
 from harness.checkers.claims.performance import series
 from harness.checkers.claims.sessions import Place
 from harness.history.names import key_names

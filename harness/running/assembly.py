@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from harness.application.running.program import program_of
 from harness.clients import Guiding, WriteConcern
 from harness.drivers import command_of
 from harness.environments.external import parse_nodes
@@ -29,7 +30,6 @@ from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
-from harness.running.program import program_of
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.spec import ALL, NONE, Spec
 from harness.targets import Discovers, Target, TargetOptions

@@ -15,20 +15,20 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.application.running.meanwhile import inject, tell, wait
+from harness.application.running.phase import environment_of
+from harness.application.running.program import Program
+from harness.application.running.traffic import recorded
+from harness.application.running.variables import variables
 from harness.drivers import command_of
 from harness.errors import UsageError
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.events import Doubt
 from harness.history.files import LINE_BYTES_MAX
 from harness.nemesis.schedule import planned
-from harness.running.application import environment_of
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.driver_lines import Driver
-from harness.running.meanwhile import inject, tell, wait
-from harness.running.program import Program
-from harness.running.traffic import recorded
-from harness.running.variables import variables
 from harness.workloads.driven import Driven
 
 FLAG: Final = "--driver"

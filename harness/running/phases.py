@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from harness.running.application import apply
+from harness.application.running.phase import apply
 from harness.running.asking import ask_nodes
 from harness.running.auditing import audit, look_for_crashes
 from harness.running.context import RunContext

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from harness.application.running.variables import variables
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.events import FaultBegan, FaultEnded, invoked, was_skipped
@@ -21,7 +22,6 @@ from harness.printing import echo
 from harness.running.context import RunContext
 from harness.running.plan import LEAST_S
 from harness.running.record import record_of
-from harness.running.variables import variables
 from harness.spec import NONE
 from harness.streams import stream
 from harness.targets import FailsOver

@@ -29,15 +29,15 @@ import msgspec
 import uvicorn
 
 from harness import campaign
+from harness.application.running.phase import apply, environment_of, unheard
+from harness.application.running.traffic import recorded
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.events import Doubt
 from harness.history.record import Plan
 from harness.probes.recovery import await_recovery
 from harness.results import plan_run
-from harness.running.application import apply, environment_of, unheard
 from harness.running.context import RunContext
 from harness.running.phases import APPLICATION
-from harness.running.traffic import recorded
 from harness.testing.attended import Attended
 from harness.testing.background import Asked
 from harness.testing.control import application

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from harness.checkers.claims.application import (
+from harness.application.checking.checks import (
     EnoughJudged,
     Judgement,
     KeptWrites,
     LinearizableReplies,
 )
-from harness.checkers.claims.application_connections import Interrupted, SentAgain
-from harness.checkers.claims.application_replicas import ValuesOfReplicas
+from harness.application.checking.connections import Interrupted, SentAgain
+from harness.application.checking.replicas import ValuesOfReplicas
 from harness.checkers.verdict import Checker
 from harness.clients import Form, RedisConnection
 from harness.errors import UsageError

@@ -13,6 +13,7 @@ import pytest
 import redis.exceptions as rx
 from redis._parsers import _AsyncRESP2Parser
 
+from harness.application.recording.resp import error_of
 from harness.clients import Credentials, DatabaseClient, RedisConnection, connection, parsers
 from harness.environments.docker import found as docker
 from harness.environments.naming import Names
@@ -21,7 +22,6 @@ from harness.history import Op
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
 from harness.probes import routes
-from harness.recording.resp import error_of
 from harness.topology import SLOTS
 from targets.replicated.discovery import asker
 from targets.replicated.guides import ClusterGuide

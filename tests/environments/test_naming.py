@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.application.recording import frames
 from harness.environments.naming import Names
 from harness.environments.protocol import ServesApplications
-from harness.recording import frames
 from harness.spec import Spec
 from tests.conftest import server
 from tests.environments.test_recorded import ClientOf, encoded, of_cluster, of_sentinel, recorded

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
-from harness.checkers.claims.lost_writes import Alike, Term
+from harness.application.checking.loss_summary import Alike, Term
 from harness.checkers.claims.sessions import Place
 from harness.checkers.linearizability.checker import check
 from harness.checkers.verdict import Verdict

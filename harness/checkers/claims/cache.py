@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from itertools import accumulate, islice
 from typing import Final
 
-from harness.checkers.claims.application_words import connection, connection_of
+from harness.application.checking.formatting import connection, connection_of
 from harness.checkers.claims.driver import calls_of
 from harness.checkers.claims.driver_effects import reply_to, words_of
 from harness.checkers.claims.findings import Findings, seconds

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.application import Judgement
-from harness.checkers.claims.application_words import answer, connection
+from harness.application.checking.checks import Judgement
+from harness.application.checking.formatting import answer, connection
 from harness.checkers.claims.driver_effects import Effects, changed, is_answered, reply_to, words_of
 from harness.checkers.claims.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from harness.application.recording.resp import reply_of, shaped
 from harness.history.columns import freeze
-from harness.recording.resp import reply_of, shaped
 from targets.engine.model_recorded import RecordedCommands
 from tests.support.live import Redis, redis_server
 

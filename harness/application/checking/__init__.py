@@ -1,0 +1,1 @@
+"""Checks the recorded commands of an application against a model of the server."""

@@ -1,0 +1,154 @@
+"""How an application's connections got over faults, and what its driver may have sent twice.
+
+Both are measured: a driver that waits for long, or repeats what it got no answer to, is not the
+database's fault. Whether a command was repeated is not known, either, as an application may well
+send the same twice: so only those count that came twice in the whole run.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from harness.application.checking.formatting import connection, connection_of, told
+from harness.checkers.claims.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.columns import freeze
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.violations import TYPES
+
+SLOW_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
+AGAIN: Final = TYPES["write-perhaps-resent"]
+
+
+class Interruption(msgspec.Struct, kw_only=True):
+    """A time in which a connection could not write. `until_s`: of the first success after it; None
+    if there was none, so that the connection never came back. `waited_s`: how long it was, or how
+    long that connection still waited for answers."""
+
+    connection: int
+    from_s: float
+    until_s: float | None
+    waited_s: float
+
+
+def interruptions(writes: Sequence[Pair]) -> list[Interruption]:
+    """Return the interruptions of one connection, given its writes in order of invocation."""
+    found = []
+    began: Pair | None = None
+    last = 0
+    for p in writes:
+        done = p.done.time if p.done is not None else p.invoke.time
+        last = max(last, done)
+        if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_NS):
+            began = p
+        if began is not None and p.type == "ok":
+            found.append(_interruption(began, done, done))
+            began = None
+    if began is not None:
+        found.append(_interruption(began, last, None))
+    return found
+
+
+def _interruption(began: Pair, last: int, until: int | None) -> Interruption:
+    begin = began.invoke.time
+    return Interruption(
+        connection=connection_of(began),
+        from_s=begin / 1e9,
+        until_s=None if until is None else until / 1e9,
+        waited_s=(last - begin) / 1e9,
+    )
+
+
+def _answers(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
+    """Yield when writes were sent that were answered, in seconds."""
+    for its in writes.values():
+        yield from (p.invoke.time / 1e9 for p in its if p.type == "ok")
+
+
+def _is_late(never: Interruption, answered: Sequence[float]) -> bool:
+    """Return whether a connection still waited when others were answered for a while."""
+    first = bisect_left(answered, never.from_s + SLOW_NS / 1e9)
+    return first < len(answered) and answered[first] + SLOW_NS / 1e9 < never.from_s + never.waited_s
+
+
+class Interrupted:
+    """Measures how long each connection could not write, and what became of those that never could
+    again: a driver that gives one up and opens another is right, and one that waits is not."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        writes: dict[int, list[Pair]] = {}
+        for p in recorded.pairs:
+            if p.invoke.f != "read":
+                writes.setdefault(connection_of(p), []).append(p)
+        found = [each for its in writes.values() for each in interruptions(its)]
+        found.sort(key=lambda each: -each.waited_s)
+        back = [each for each in found if each.until_s is not None]
+        never = [each for each in found if each.until_s is None]
+        parts = []
+        if back:
+            longest = back[0]
+            parts.append(
+                f"{len({each.connection for each in back})} of {len(writes)} connections were "
+                "temporarily unable to write; the longest interruption lasted "
+                f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
+                f"{longest.from_s:.3f} s)"
+            )
+        answered = sorted(_answers(writes))
+        hung = [each for each in never if _is_late(each, answered)]
+        if hung:
+            parts.append(
+                f"{counted(len(hung), 'connection')} hung while others received replies "
+                f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
+            )
+        if left := len(never) - len(hung):
+            last = max(each.from_s for each in never)
+            went_on = answered and answered[-1] > last
+            parts.append(
+                f"{counted(left, 'connection')} ended after a failed or unanswered write, and "
+                + ("other connections continued writing" if went_on else "no later write succeeded")
+            )
+        why = (
+            "; ".join(parts)
+            or f"no interruptions on {counted(len(writes), 'connection')} that sent writes"
+        )
+        evidence = {"interruptions": msgspec.to_builtins(found[:100])}
+        return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
+
+
+class SentAgain:
+    """Measures which writes without an answer came again, on another connection."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        by_words: dict[object, list[Pair]] = {}
+        for p in recorded.pairs:
+            if p.invoke.f not in ("read", "other"):
+                words = p.invoke.value[1][0]
+                # Numbers of WATCHes are those of the recording.
+                sent = words[2] if words[0] == "EXEC" else words
+                by_words.setdefault(freeze(sent), []).append(p)
+        findings = Findings(recorded)
+        for its in by_words.values():
+            if len(its) != 2 or its[0].type != "info" or its[1].type == "fail":
+                continue
+            first, again = its
+            if connection_of(first) != connection_of(again):
+                findings.report(
+                    AGAIN, [(first, told(first)), (again, told(again))], first=first, wrong=again,
+                    command=told(first), connection=connection(first),
+                    other_connection=connection(again),
+                )  # fmt: skip
+        if findings:
+            verdict = findings.verdict({})
+            verdict.judged, verdict.valid = False, UNKNOWN
+            return verdict
+        why = (
+            "no retry of an unanswered write was found; only commands sent exactly twice are "
+            "examined"
+        )
+        return Verdict(valid=True, judged=False, why=why)

@@ -1,0 +1,134 @@
+"""The state of a connection: what earlier commands decide of later ones.
+
+`Session` follows the exchanges of one connection in their order. Databases, transactions and
+watched keys end here: what it hands on are single commands and whole transactions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from harness.application.recording.conversations import Exchange
+from harness.application.recording.resp import Words
+
+
+class Sent(NamedTuple):
+    """A command in a database. `at`: where its frame begins."""
+
+    database: int
+    words: Words
+    at: int
+
+
+class Watch(NamedTuple):
+    """A command WATCH: its number, and those of its keys."""
+
+    number: str
+    keys: Sequence[int]
+
+
+class Listener(Protocol):
+    """Hears of what a connection did. `session`: of the connection."""
+
+    def command(self, session: Session, exchange: Exchange, /) -> None: ...
+
+    def watch(self, session: Session, exchange: Exchange, /) -> Watch: ...
+
+    def transaction(
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[Sent],
+        watches: Sequence[Watch],
+        /,
+    ) -> None:
+        """Hear of EXEC. `watches`: those since the last transaction."""
+        ...  # fmt: skip
+
+
+class Session:
+    """`node`: the process at the other end. `number`: of the connection. `database`: the one that
+    is selected. `readonly`: a replica may answer."""
+
+    def __init__(self, number: int, node: str, listener: Listener) -> None:
+        self.number = number
+        self.node = node
+        self.database = 0
+        self.readonly = False
+        self._watches: list[Watch] = []
+        self._queue: list[Sent] | None = None  # in a transaction
+        self._selected = 0  # by the commands of a transaction
+        self._listener = listener
+
+    def take(self, exchange: Exchange) -> None:
+        """Follow an exchange. One without a reply is taken as executed, so that what came after it
+        is understood."""
+        name, reply = exchange.name, exchange.reply
+        failed = reply is not None and reply[0] in b"-!"
+        if self._queue is not None and name not in _AT_ONCE:
+            if not failed:
+                self._add(exchange)
+            return
+        change = _CHANGES.get(name)
+        if name == b"EXEC":
+            self._exec(exchange)
+        elif name == b"WATCH" and not failed:
+            self._watches.append(self._listener.watch(self, exchange))
+        elif change is None:
+            self._listener.command(self, exchange)
+        elif not failed:
+            change(self, exchange.words)
+
+    def _add(self, exchange: Exchange) -> None:
+        """Add a command to the transaction."""
+        assert self._queue is not None
+        self._queue.append(Sent(self._selected, exchange.words, exchange.at))
+        if exchange.name == b"SELECT":
+            self._selected = _number(exchange.words)
+
+    def _exec(self, exchange: Exchange) -> None:
+        queue, watches = self._queue, self._watches
+        self._discard(exchange.words)
+        if queue is None:
+            return
+        if exchange.reply is None or (exchange.reply[:1] == b"*" and exchange.reply[1:2] != b"-"):
+            self.database = self._selected
+        self._listener.transaction(self, exchange, queue, watches)
+
+    def _multi(self, words: Words) -> None:
+        self._queue, self._selected = [], self.database
+
+    def _discard(self, words: Words) -> None:
+        self._queue = None
+        self._unwatch(words)
+
+    def _unwatch(self, words: Words) -> None:
+        self._watches = []
+
+    def _select(self, words: Words) -> None:
+        self.database = _number(words)
+
+    def _readonly(self, words: Words) -> None:
+        self.readonly = words[0].upper() == b"READONLY"
+
+    def _reset(self, words: Words) -> None:
+        self._discard(words)
+        self.database, self.readonly = 0, False
+
+
+def _number(words: Words) -> int:
+    return int(words[1]) if len(words) > 1 and words[1].isdigit() else 0
+
+
+# Commands that a transaction does not put off.
+_AT_ONCE: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
+_CHANGES: Final[dict[bytes, Callable[[Session, Words], None]]] = {
+    b"MULTI": Session._multi,
+    b"DISCARD": Session._discard,
+    b"UNWATCH": Session._unwatch,
+    b"SELECT": Session._select,
+    b"READONLY": Session._readonly,
+    b"READWRITE": Session._readonly,
+    b"RESET": Session._reset,
+}

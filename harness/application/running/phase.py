@@ -1,0 +1,129 @@
+"""The phases in which an application of the user's is the workload.
+
+It runs while the faults of the plan happen, and what it says to the database is recorded. The
+faults begin after its first write: before that a test suite collects its tests, and a fault would
+hit nothing. How long it takes is not known, so the plan has faults for the longest time that it
+may, at the same distances, and those that it does not live to see are left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from harness.application.running.meanwhile import inject, tell, wait
+from harness.application.running.program import Program
+from harness.application.running.traffic import recorded
+from harness.application.running.variables import variables
+from harness.environments.protocol import Heard, ServesApplications
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Doubt
+from harness.nemesis.schedule import planned
+from harness.running.context import RunContext
+
+LOOK_S: Final = 0.05  # between two looks whether the application has written
+
+
+def environment_of(run: RunContext) -> ServesApplications:
+    """Return the environment, which has admitted other programs."""
+    assert isinstance(run.env, ServesApplications), "assemble has seen to it"
+    return run.env
+
+
+async def apply(run: RunContext) -> None:
+    """Run the application while faults happen, and heal these."""
+    assert run.spec.application is not None
+    env = environment_of(run)
+    program = Program(
+        run.spec.application,
+        run.folder.path / "logs" / "application.log",
+        variables(env, run.target, run.spec.application_variables),
+        lambda pid, guard: env.guard_group(pid, guard=guard),
+    )
+    run.begin("apply", "running the application")
+    async with recorded(run, env):
+        use = _Use(run, env, program)
+        try:
+            await use.run()
+        finally:
+            run.note(use.ended())
+        if not use.heard.writes:
+            run.note(Doubt(what=unheard(use.heard)))
+
+
+def unheard(heard: Heard) -> str:
+    """Return what it means that no write was heard."""
+    if heard.commands:
+        return f"the application sent {heard.commands} commands, but none of them was a write"
+    return (
+        "the application sent no commands to the database; make sure that it connects to the "
+        "address in the REDIS_URL environment variable"
+    )
+
+
+class _Use:
+    """The application as it runs, once or again and again, and the faults meanwhile."""
+
+    def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
+        self._run, self._env, self._program = run, env, program
+        self._codes: list[int] = []
+        self._said: list[str] = []  # when it failed first, or else when it ended last
+        self._stopped = False
+        self._over = asyncio.Event()
+        self.heard = Heard()
+
+    async def run(self) -> None:
+        """Run the application until it ends, or the time is over; then begin no more faults."""
+        limit_s = self._run.spec.time_limit_s
+        others: list[asyncio.Task[None]] = []
+        try:
+            async with asyncio.timeout(limit_s) as until:
+                others = [
+                    asyncio.create_task(self._disturb(until, limit_s)),
+                    asyncio.create_task(tell(self._run, self._env, self._over)),
+                ]
+                await self._repeat()
+        except TimeoutError:
+            self._stopped = True
+        except asyncio.CancelledError:
+            self._stopped = True
+            for task in others:
+                task.cancel()
+            raise
+        finally:
+            self._over.set()
+            await asyncio.gather(*others, return_exceptions=True)
+        for task in others:
+            task.result()  # raises what went wrong in it
+        self.heard = await self._env.heard()
+
+    async def _repeat(self) -> None:
+        while True:
+            code = await self._program.run()
+            if not any(self._codes):
+                self._said = self._program.said()
+            self._codes.append(code)
+            said_nothing = not (await self._env.heard()).commands
+            if self._run.spec.repeat_s is None or said_nothing:
+                return
+
+    async def _disturb(self, until: asyncio.Timeout, limit_s: float) -> None:
+        """Wait for the first write, from which the time counts, and inject the faults."""
+        while not (self._over.is_set() or (await self._env.heard()).writes):
+            await wait(LOOK_S, self._over)
+        if self._over.is_set():
+            return
+        until.reschedule(asyncio.get_running_loop().time() + limit_s)
+        await inject(self._run, planned(self._run.parts.plan.faults), self._over)
+
+    def ended(self) -> ApplicationEnded:
+        """Return how it ended."""
+        failed = [code for code in self._codes if code]
+        return ApplicationEnded(
+            code=next(iter(failed), 0) if self._codes else None,
+            runs=len(self._codes),
+            failed=len(failed),
+            stopped=self._stopped,
+            seconds=round(self._run.now() / 1e9, 1),
+            output=self._said or self._program.said(),
+        )

@@ -1,0 +1,183 @@
+"""The history of a time in which other programs use the database.
+
+What they say is a file of frames until they have ended, and only then operations: to make these
+while the programs run would take the processor from them. So what the harness itself records
+meanwhile is held, and all is written in the order of time, also when the run is interrupted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Iterable, Iterator
+from functools import partial
+from itertools import chain
+from typing import Any, Final
+
+from msgspec import structs
+
+from harness.application.recording.operations import Last, Recording, nothing_last, operations
+from harness.application.running.existing_servers import Beside, beside
+from harness.application.running.final_read import last_reading
+from harness.application.running.variables import has_one_address
+from harness.clients import RedisConnection, replies
+from harness.environments.protocol import ServesApplications
+from harness.environments.shielded import shielded
+from harness.errors import EnvironmentFailed
+from harness.history import events
+from harness.history.events import Doubt
+from harness.history.operations import Op
+from harness.running.assembly import TRAFFIC
+from harness.running.context import RunContext
+from harness.running.healing import heal
+from harness.running.record import begin_time
+from harness.running.resolving import model_of_commands
+
+LOOK_S: Final = 0.05  # between two looks at who the primaries are
+ASKED: Final = 5  # times for the time: the quickest answer errs least
+SURE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
+
+
+@contextlib.asynccontextmanager
+async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[None]:
+    """Let other programs use the database in this block, then heal it. The history's time begins,
+    and has what they said at the end, however that comes."""
+    run.owns_keys = False
+    begin_time(run)
+    await run.watch_clocks()
+    ahead_ms = await _clock_ahead_ms(run)
+    if ahead_ms is None:  # they have the clock of this machine
+        ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
+    model = model_of_commands(run.target.describe().version)
+    found = await beside(run, env)
+    run.undo.push_async_callback(run.primaries.stop_asking)
+    run.primaries.begin_asking()
+    run.recorder.hold()
+    looks = asyncio.create_task(_look(run, env))
+    last: Last = nothing_last
+    try:
+        yield
+        await heal(run)
+        await asyncio.sleep(SURE_S)
+        last = partial(last_reading, run)
+    finally:
+        looks.cancel()
+        try:
+            await shielded(write(run, env, last, ahead_ms, model, found))
+        finally:
+            if not run.spec.keep_values:
+                (run.folder.path / TRAFFIC).unlink(missing_ok=True)
+
+
+async def _look(run: RunContext, env: ServesApplications) -> None:
+    """See who the primaries are, as else the recorder does whenever it writes, and lead the
+    application to its own."""
+    led_to: str | None = None
+    while True:
+        run.primaries.see()
+        primary = next(iter(run.target.topology().primaries), None)
+        if has_one_address(run.target) and primary not in (None, led_to):
+            with contextlib.suppress(EnvironmentFailed):
+                await env.follow(primary)
+                led_to = primary
+        await asyncio.sleep(LOOK_S)
+
+
+async def _clock_ahead_ms(run: RunContext) -> float | None:
+    """Return by how much the servers' clock is ahead of this machine's monotonic one; None if they
+    don't tell."""
+    ahead: float | None = None
+
+    async def ask(connection: RedisConnection) -> None:
+        nonlocal ahead
+        answers = []
+        for _ in range(ASKED):
+            asked = time.monotonic_ns()
+            reply = await connection.call("TIME")
+            took = time.monotonic_ns() - asked
+            seconds, micros = map(int, replies.array("TIME", reply, length=2))
+            answers.append((took, seconds * 1e3 + micros / 1e3 - (asked + took / 2) / 1e6))
+        _, ahead = min(answers)
+
+    with contextlib.suppress(EnvironmentFailed):
+        await run.ask_primary(run.target.topology().shards[0], ask)
+    return ahead
+
+
+async def write(
+    run: RunContext,
+    env: ServesApplications,
+    last: Last,
+    ahead_ms: float,
+    model: Any,
+    found: Beside | None = None,
+) -> None:
+    """Write what was said, and what was recorded meanwhile. `last`: see `operations`. `found`: on
+    servers that ran already."""
+    run.begin("read-traffic", "reading the application's recorded commands")
+    lost: str | None = None
+    try:
+        await env.end_recording()
+    except EnvironmentFailed as e:
+        lost = f"some of the application's traffic was not recorded: {e}"
+        last = nothing_last  # it would find values that nobody was seen to write
+    ahead_now_ms = await _clock_ahead_ms(run)
+    moved_ms = 0 if ahead_now_ms is None else round(ahead_now_ms - ahead_ms)
+    offset = run.now() - time.monotonic_ns()
+    file = run.folder.path / TRAFFIC
+    recording = operations(
+        file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
+        primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
+        last=last,
+    )  # fmt: skip
+    before = None if found is None else found.before(recording)
+    empty = found is None or found.began_empty
+    seen = structs.replace(recording.seen, empty=empty, before=before)
+    told = events.operations(seen, None, 0, run.now())  # a script in it may be long, too
+    run.recorder.release(chain(_with_keys(run, widened(recording.operations, moved_ms)), told))
+    if found is not None:
+        whole = not (lost or seen.lost or recording.cut)
+        run.note(await found.others(recording, whole=whole))
+    for what in (*([lost] if lost else []), *_left_out(recording)):
+        run.note(Doubt(what=what))
+
+
+def _left_out(recording: Recording) -> Iterator[str]:
+    """Yield why not all that was recorded is judged."""
+    if recording.cut is not None:
+        yield (
+            f"only the first {recording.seen.commands} commands ({recording.cut / 1e9:.0f} s of "
+            "the run) were checked, because more would need too much memory; run the application "
+            "for a shorter time or with fewer commands"
+        )
+    lost = recording.seen.lost
+    if lost:
+        count, why = sum(lost.values()), next(iter(lost))
+        some = "connections" if count > 1 else "connection"
+        yield (
+            f"the recorded traffic of {count} {some} could not be interpreted, so later commands "
+            f"were not checked: {why}"
+        )
+
+
+def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:
+    """Yield operations with the earliest and the latest time of the servers at which they can have
+    happened. `moved_ms`: by how much their clock was moved meanwhile, or went on while this machine
+    slept: when is not known, and keys expire by it."""
+    for op in found:
+        if moved_ms:
+            group, (words, reply, called, returned) = op.value
+            called += min(moved_ms, 0)
+            if returned is not None:
+                returned += max(moved_ms, 0)
+            op = structs.replace(op, value=[group, [words, reply, called, returned]])
+        yield op
+
+
+def _with_keys(run: RunContext, found: Iterable[Op]) -> Iterator[Op]:
+    """Yield operations, and remember their keys, which the nodes are asked for in the end."""
+    for op in found:
+        if op.type == "invoke":
+            run.keys_of(op)
+        yield op

@@ -1,0 +1,207 @@
+"""The last reading asks for every key, whatever it holds, and for those that are gone."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from harness.application.recording.final_read import packed, read_all, reply_from
+from harness.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
+from harness.application.recording.performed import ANY
+from harness.application.recording.resp import reply_of, words_of
+from harness.application.running import final_read, traffic
+from harness.errors import EnvironmentFailed
+from harness.history import History
+from harness.history.events import Doubt, operations
+from harness.history.recorded import Recorded
+from harness.running.assembly import TRAFFIC
+from harness.topology import SLOTS, Shard, Topology, slot_of
+from harness.workloads.application import Application
+from harness.workloads.base import WorkloadOptions
+from targets.engine.model_recorded import RecordedCommands
+from tests.application.recording.conversation import Tape
+
+KINDS = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
+LONG = b"x" * 100_000
+
+
+def answer(words: tuple[bytes, ...]) -> bytes:
+    match words:
+        case (b"TYPE", key):
+            return b"+%b\r\n" % KINDS[key]
+        case (b"GET", b"a"):
+            return b"$%d\r\n%b\r\n" % (len(LONG), LONG)
+        case (b"LRANGE", b"l", b"0", b"-1"):
+            return b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n"
+    return b"+OK\r\n"
+
+
+def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = answer) -> None:
+    with sock, sock.makefile("rb") as requests:
+        while head := requests.peek(1):
+            assert head[:1] == b"*"
+            sock.sendall(answer(words_of(reply_from(requests))))
+
+
+def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
+    def answered(words: tuple[bytes, ...]) -> bytes:
+        return b"*2\r\n$1\r\na\r\n$1\r\nl\r\n" if words[0] == b"KEYS" else answer(words)
+
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, answered))
+    server.start()
+    with ours:
+        made = list(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
+    server.join()
+    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    assert (b"KEYS", b"*") in asked
+    assert [words[1] for words in asked if words[0] == b"TYPE"] == [b"gone", b"a", b"l"]
+
+
+def test_each_key_is_read_as_what_it_is() -> None:
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs,))
+    server.start()
+    with ours:
+        made = list(read_all(ours, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7))
+    server.join()
+    assert {frame.connection for frame in made} == {7}
+    assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
+    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    assert asked == [
+        (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"),
+        (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
+    ]  # fmt: skip
+    replies = [reply_of(frame.data) for frame in made if frame.kind == REPLY]
+    assert (replies[3], replies[-1]) == (LONG, [b"\r\n", None, []])
+    heard = [frame.data for frame in made if frame.kind == HEARD]
+    assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
+
+
+def refuse(words: tuple[bytes, ...]) -> bytes:
+    """Refuse a database, the type of a key, and the value of another one."""
+    if words in ((b"SELECT", b"3"), (b"TYPE", b"gone"), (b"GET", b"a")):
+        return b"-NOPERM no\r\n"
+    return answer(words)
+
+
+def test_an_error_is_no_answer() -> None:
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, refuse))
+    server.start()
+    reading = read_all(ours, "n2", {0: [b"a", b"gone", b"l"], 3: [b"odd"]}, 7)
+    with ours:
+        while True:
+            try:
+                next(reading)
+            except StopIteration as end:
+                refused = end.value
+                break
+    server.join()
+    assert refused == dict.fromkeys([(0, b"gone"), (0, b"a"), (3, b"odd")], "NOPERM no")
+
+
+def test_a_command_is_packed_as_it_is_read() -> None:
+    words = (b"SET", b"", b"\r\n\xff")
+    assert words_of(packed(words)) == words
+
+
+def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A key without a primary is, and one that a server goes on to refuse; one that it refuses once
+    is read again."""
+    monkeypatch.setattr(final_read, "AGAIN_S", 0)
+    asked: list[bytes] = []
+
+    def load(words: tuple[bytes, ...]) -> bytes:
+        asked.append(words[1])
+        return (
+            b"-LOADING wait\r\n" if words[1] == b"l" and asked.count(b"l") == 1 else refuse(words)
+        )
+
+    def accept(server: socket.socket) -> None:
+        for _ in range(final_read.TRIES):
+            serve(server.accept()[0], load)
+
+    others = slot_of("b")
+    shards = [
+        Shard(nodes=["n1"], primary="n1", slots=((0, others - 1), (others + 1, SLOTS - 1))),
+        Shard(name="s2", nodes=["n2"], primary=None, slots=((others, others),)),
+    ]
+    notes: list[Any] = []
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        thread = Thread(target=accept, args=(server,))
+        thread.start()
+        run = SimpleNamespace(
+            note=notes.append,
+            target=SimpleNamespace(topology=lambda: Topology(shards)),
+            env=SimpleNamespace(control_address=lambda _: server.getsockname()),
+        )
+        made = list(final_read.last_reading(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
+        thread.join()
+    assert {frame.connection for frame in made} == set(range(5, 5 + final_read.TRIES))
+    assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]
+    (doubt,) = [each.what for each in notes if isinstance(each, Doubt)]
+    assert doubt.startswith("2 of the 3 keys that the application wrote could not be read")
+
+
+def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> None:
+    """It would find values that nobody was seen to write."""
+    tape = Tape(tmp_path / TRAFFIC)
+    tape.open()
+    tape.say("SET k 1")
+    notes: list[Any] = []
+    found: list[Any] = []
+
+    async def end_recording() -> None:
+        raise EnvironmentFailed("the disk is full")
+
+    async def ask_primary(*_: Any) -> None:
+        raise EnvironmentFailed("it does not tell its time")
+
+    run = SimpleNamespace(
+        ask_primary=ask_primary,
+        target=SimpleNamespace(topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")])),
+        begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
+        folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), said=()),
+        spec=SimpleNamespace(keep_values=False), recorder=SimpleNamespace(release=found.extend),
+    )  # fmt: skip
+    env = SimpleNamespace(end_recording=end_recording)
+
+    def last(written: Any, number: int) -> Any:
+        pytest.fail("it was read")
+
+    asyncio.run(traffic.write(run, env, last, 0.0, RecordedCommands()))
+    assert [each.what for each in notes] == [
+        "some of the application's traffic was not recorded: the disk is full"
+    ]
+    assert [op.type for op in found if op.f == "write"] == ["invoke", "ok"]
+
+
+@pytest.mark.parametrize("moved_s", [0, 3600, -3600])
+def test_a_clock_that_moved_makes_no_key_vanish_early(tmp_path: Path, moved_s: int) -> None:
+    """The time of a command is between those by the clock as it was before and after."""
+    tape = Tape(tmp_path / TRAFFIC)
+    tape.open()
+    tape.say("SET k 1 EX 60")
+    tape.say("GET k", b"$-1\r\n")
+    recording = tape.recording()
+    moved = list(traffic.widened(recording.operations, moved_s * 1000))
+    for before, after in zip(recording.operations, moved, strict=True):
+        (*_, called, returned), (*_, first, last) = before.value[1], after.value[1]
+        assert first == called + min(moved_s, 0) * 1000
+        assert last == (None if returned is None else returned + max(moved_s, 0) * 1000)
+    seen = operations(structs.replace(recording.seen, empty=True), None, 0, tape.time + 1)
+    history = History([structs.replace(op, index=i) for i, op in enumerate([*moved, *seen])])
+    claims = Application(
+        WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
+    ).claims()
+    verdicts = [claim.check(Recorded(history)).valid for claim in claims.values()]
+    assert (False in verdicts) is (moved_s == 0)
