@@ -2,9 +2,33 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import msgspec
+
+VERIFIED: Final = "verified"
+
+
+class Verified(msgspec.Struct, frozen=True, kw_only=True):
+    """The operations of a large recording that the streaming check found correct.
+
+    The history keeps only a sample of them, whose completions have `how=VERIFIED`.
+
+    Attributes:
+        commands: The number of verified operations, including the sample.
+        writes: How many of them were writes.
+        keys: The number of verified keys that were written.
+        observed: Whether a verified reply returned data that the application had written.
+        omitted: The number of operations that the history lacks, by kind of operation.
+        stride: The sample has about one of this many operations.
+    """
+
+    commands: int = 0
+    writes: int = 0
+    keys: int = 0
+    observed: bool = False
+    omitted: dict[str, int] = {}
+    stride: int = 1
 
 
 class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,6 +43,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     `scripts`: the texts of scripts, which operations name by their SHA-1. `empty`: no key had a
     value before, as on servers that were started for the run. `before`: on others, by database,
     which of the keys that were used had one, in Latin-1; None where that is not known.
+    `verified`: the operations that were checked while streaming; None if the history has all.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -33,6 +58,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     empty: bool = False
     before: dict[str, list[str]] | None = None
     whole: bool = True
+    verified: Verified | None = None
 
 
 class OthersSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from harness.application.checking.formatting import connection_of
 from harness.application.checking.model import ServerModel
+from harness.history.application_events import VERIFIED
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import NO_REPLY, Pair
 
@@ -61,6 +62,8 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
     for p in pairs:
         known = p.type == "ok"
         if p.type == "fail" or (p.invoke.f == "read" and not known):
+            continue
+        if p.done is not None and p.done.how == VERIFIED:
             continue
         group, value = p.value
         database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
