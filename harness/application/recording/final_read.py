@@ -1,18 +1,23 @@
-"""Reads everything once more that an application has written, when it has ended.
+"""The final read: all state that the application's writes can have changed, read after it ended.
 
-An application rarely looks at what it wrote before a failover, so that a loss would stay unseen.
-These reads are frames like all others, so that they are understood and judged by the same rules.
-Each key is asked for its type, and then read whole. Keys that are gone count most, so the names are
-those of the recording. Where scripts have made up names, KEYS tells those that are there, and so
-also which are not.
+An application rarely reads what it wrote before a failover, so a loss would go unnoticed. The final
+read produces ordinary frames, which are interpreted and checked like the application's own.
+
+It reads each key's type, value and TTL, the TTLs of hash fields, a stream's last id, consumer
+groups, consumers and pending entries, and the function libraries. A key of a module's type has no
+known read command, so only its type is read, and the checker reports the key as unchecked.
+
+Key names come from the recording, because missing keys matter most. Where scripts have computed key
+names, KEYS adds those that exist.
 """
 
 from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Generator, Mapping, Sequence
-from typing import IO, Final
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import IO, Any, Final
 
 from harness.application.recording.frames import (
     BY_APPLICATION,
@@ -24,58 +29,85 @@ from harness.application.recording.frames import (
     heard,
 )
 from harness.application.recording.performed import ANY
-from harness.application.recording.resp import reply_of
+from harness.application.recording.resp import Words, reply_of
 
-Key = tuple[int, bytes]  # its database, and its name
-AT_ONCE: Final = 200  # commands that are sent before their replies are read
-_READS: Final[Mapping[bytes, tuple[bytes, ...]]] = {
-    b"string": (b"GET",),
-    b"hash": (b"HGETALL",),
-    b"list": (b"LRANGE", b"0", b"-1"),
-    b"set": (b"SMEMBERS",),
-    b"zset": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
-    b"stream": (b"XRANGE", b"-", b"+"),
+Key = tuple[int, bytes]  # database and name
+Read = tuple[bytes, Words]  # a key, and a command that reads some of its state
+FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
+AT_ONCE: Final = 200  # commands in one pipeline
+FIELDS_AT_ONCE: Final = 1000  # hash fields in one HPTTL
+_VALUE_READS: Final[Mapping[bytes, Words]] = {
+    b"+string\r\n": (b"GET",),
+    b"+hash\r\n": (b"HGETALL",),
+    b"+list\r\n": (b"LRANGE", b"0", b"-1"),
+    b"+set\r\n": (b"SMEMBERS",),
+    b"+zset\r\n": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
+    b"+stream\r\n": (b"XRANGE", b"-", b"+"),
 }
+# A server without one of these commands is read without it.
+_OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION"})
+_UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
 
 
 def read_all(
     server: socket.socket, node: str, keys: Mapping[int, Sequence[bytes]], number: int
 ) -> Generator[Frame, None, dict[Key, str]]:
-    """Read keys, given by database, on a connection to a node, and yield its frames. `ANY` among
-    them: those that the server names, too. `number`: that of the connection. Returns the keys that
-    the server did not let us read, and what it said. Raises OSError."""
+    """Read keys on a connection to a node, and yield the frames.
+
+    Args:
+        server: The connection.
+        node: The name of the node.
+        keys: Key names by database. `ANY` adds all keys that the server lists, and `FUNCTIONS` the
+            function libraries.
+        number: The number of the connection in the frames.
+
+    Returns:
+        The keys that the server refused to read, each with its error.
+
+    Raises:
+        OSError: The connection failed.
+    """
     refused: dict[Key, str] = {}
     yield Frame(OPENED, number, time.monotonic_ns(), node.encode())
     with server.makefile("rb") as replies:
-        talk = _Talk(server, replies, number)
-        for database, its in keys.items():
-            chosen = yield from talk.ask([(b"SELECT", b"%d" % database)])
-            if _is_error(chosen[0]):  # else the keys of another database would be read
-                refused.update({(database, key): _text(chosen[0]) for key in its})
-                continue
-            if ANY in its:
-                names = yield from talk.ask([(b"KEYS", b"*")])
-                told = reply_of(names[0])
-                if type(told) is not list:
-                    refused[database, ANY] = _text(names[0])
-                    told = []
-                its = [key for key in dict.fromkeys([*its, *told]) if key != ANY]
-            for first in range(0, len(its), AT_ONCE):
-                some = its[first : first + AT_ONCE]
-                kinds = yield from talk.ask([(b"TYPE", key) for key in some])
-                how = {
-                    key: _READS[kind[1:-2]]
-                    for kind, key in zip(kinds, some, strict=True)
-                    if kind[1:-2] in _READS
-                }
-                values = yield from talk.ask(
-                    [(read[0], key, *read[1:]) for key, read in how.items()]
-                )
-                for key, reply in (*zip(some, kinds, strict=True), *zip(how, values, strict=True)):
-                    if _is_error(reply):
-                        refused[database, key] = _text(reply)
+        reader = _Reader(server, replies, number)
+        for database, names in keys.items():
+            errors = yield from reader.database(database, names)
+            refused.update({(database, key): error for key, error in errors.items()})
     yield Frame(CLOSED, number, time.monotonic_ns(), BY_APPLICATION)
     return refused
+
+
+def _next_reads(key: bytes, command: Words, reply: bytes) -> Iterator[Words]:
+    """Yield the commands that read the state which a successful reply has revealed."""
+    if command[0] == b"TYPE" and reply in _VALUE_READS:
+        name, *arguments = _VALUE_READS[reply]
+        yield name, key, *arguments
+        yield b"PTTL", key
+        if name == b"XRANGE":
+            yield b"XINFO", b"STREAM", key
+            yield b"XINFO", b"GROUPS", key
+    elif command[0] == b"HGETALL":
+        fields = [field for field in _array(reply_of(reply))[::2] if type(field) is bytes]
+        for first in range(0, len(fields), FIELDS_AT_ONCE):
+            some = fields[first : first + FIELDS_AT_ONCE]
+            yield b"HPTTL", key, b"FIELDS", b"%d" % len(some), *some
+    elif command[:2] == (b"XINFO", b"GROUPS"):
+        for group in map(_array, _array(reply_of(reply))):
+            group_name, pending = _field(group, b"name"), _field(group, b"pending")
+            if type(group_name) is bytes and type(pending) is int:
+                # One more than there are, so that the reply shows that it is complete.
+                yield b"XPENDING", key, group_name, b"-", b"+", b"%d" % (pending + 1)
+                yield b"XINFO", b"CONSUMERS", key, group_name
+
+
+def _array(reply: Any) -> list[Any]:
+    """Return the elements of a reply; none if a faulty server has sent something else."""
+    return reply if type(reply) is list else []
+
+
+def _field(pairs: Sequence[Any], name: bytes) -> Any:
+    return next((pairs[i + 1] for i in range(0, len(pairs) - 1, 2) if pairs[i] == name), None)
 
 
 def _is_error(reply: bytes) -> bool:
@@ -86,24 +118,76 @@ def _text(error: bytes) -> str:
     return error[1:].decode(errors="replace").strip()
 
 
-class _Talk:
+class _Reader:
+    """The final read on one connection."""
+
     def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
         self._server, self._replies, self._number = server, replies, number
-        self._heard = 0
+        self._recorded = 0  # replies
+        self._unsupported: set[bytes] = set()
 
-    def ask(self, commands: Sequence[Sequence[bytes]]) -> Generator[Frame, None, list[bytes]]:
-        """Send commands; yield the frames of that, and return the replies as they came."""
-        number, got = self._number, []
-        requests = [packed(command) for command in commands]
-        for request in requests:
-            yield Frame(REQUEST, number, time.monotonic_ns(), request)
+    def database(
+        self, database: int, names: Sequence[bytes]
+    ) -> Generator[Frame, None, dict[bytes, str]]:
+        """Read keys of a database; return the errors by key."""
+        (selected,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
+        if _is_error(selected):  # else the keys of another database would be read
+            return dict.fromkeys(names, _text(selected))
+        errors: dict[bytes, str] = {}
+        keys = dict.fromkeys(names)
+        if ANY in keys:
+            (listed,) = yield from self._pipeline([(b"KEYS", b"*")])
+            if type(found := reply_of(listed)) is list:
+                keys.update((key, None) for key in found if type(key) is bytes)
+            else:
+                errors[ANY] = _text(listed)
+        first = (
+            (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (b"TYPE", key))
+            for key in keys
+            if key != ANY
+        )
+        yield from self._read(first, errors)
+        return errors
+
+    def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Frame]:
+        """Send reads in pipelines, each followed by the reads that its replies call for."""
+        wanted = (read for read in reads if read[1][0] not in self._unsupported)
+        while some := list(islice(wanted, AT_ONCE)):
+            replies = yield from self._pipeline([command for _, command in some])
+            more: list[Read] = []
+            for (key, command), reply in zip(some, replies, strict=True):
+                if not _is_error(reply):
+                    more += [(key, each) for each in _next_reads(key, command, reply)]
+                elif _is_unsupported(command, reply):
+                    self._unsupported.add(command[0])
+                else:
+                    errors.setdefault(key, _text(reply))
+            yield from self._read(more, errors)
+
+    def _pipeline(self, commands: Sequence[Words]) -> Generator[Frame, None, list[bytes]]:
+        """Send commands, yield their frames and return the raw replies.
+
+        Frames are yielded after the last reply, so the consumer's work does not lengthen the
+        operations. Optional commands that the server lacks get no frames: they would count as
+        failures of the application.
+        """
+        number, requests = self._number, [packed(command) for command in commands]
+        called = time.monotonic_ns()
         self._server.sendall(b"".join(requests))
-        for _ in requests:
-            got.append(reply_from(self._replies))
-            yield Frame(REPLY, number, time.monotonic_ns(), got[-1])
-        self._heard += len(got)
-        yield heard(number, time.monotonic_ns(), self._heard)
-        return got
+        replies = [reply_from(self._replies) for _ in requests]
+        returned = time.monotonic_ns()
+        kept = [i for i, reply in enumerate(replies) if not _is_unsupported(commands[i], reply)]
+        for i in kept:
+            yield Frame(REQUEST, number, called, requests[i])
+        for i in kept:
+            yield Frame(REPLY, number, returned, replies[i])
+        self._recorded += len(kept)
+        yield heard(number, returned, self._recorded)
+        return replies
+
+
+def _is_unsupported(command: Words, reply: bytes) -> bool:
+    return reply.startswith(_UNKNOWN) and command[0] in _OPTIONAL
 
 
 def packed(command: Sequence[bytes]) -> bytes:

@@ -1,4 +1,4 @@
-"""Where the last reading of what an application has written goes: to the primary of each key."""
+"""Sends the final read of each key to the primary of its shard, and retries failed reads."""
 
 from __future__ import annotations
 
@@ -8,7 +8,13 @@ import time
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 
-from harness.application.recording.final_read import Key, packed, read_all, reply_from
+from harness.application.recording.final_read import (
+    FUNCTIONS,
+    Key,
+    packed,
+    read_all,
+    reply_from,
+)
 from harness.application.recording.frames import Frame
 from harness.application.recording.performed import ANY
 from harness.application.running.variables import credentials_of
@@ -54,7 +60,7 @@ def _read(
     by_node, unread = _by_node(run, wanted)
     for node, keys in by_node.items():
         try:
-            with _connected(run.env.control_address(node), credentials) as server:
+            with connected(run.env.control_address(node), credentials) as server:
                 refused = yield from read_all(server, node, keys, next(numbers))
                 unread.update({key: f"{node} replied {why}" for key, why in refused.items()})
         except (OSError, EnvironmentFailed) as e:
@@ -71,8 +77,10 @@ def _by_node(
     without: dict[Key, str] = {}
     topology = run.target.topology()
     for database, key in wanted:
-        if key == ANY:  # a server that ran already may have millions of others
-            for node in topology.primaries if isinstance(run.env, CanStart) else ():
+        if key == ANY and not isinstance(run.env, CanStart):
+            continue  # an existing server may have millions of unrelated keys
+        if key in (ANY, FUNCTIONS):
+            for node in topology.primaries:
                 found.setdefault(node, {}).setdefault(database, []).append(key)
             continue
         shard = topology.of_keys([key.decode("latin-1")])
@@ -83,7 +91,7 @@ def _by_node(
     return found, without
 
 
-def _connected(address: Address, credentials: Credentials) -> socket.socket:
+def connected(address: Address, credentials: Credentials) -> socket.socket:
     """Return a connection that has logged in. Raises OSError, `EnvironmentFailed`."""
     if is_socket(address):
         server = socket.socket(socket.AF_UNIX)

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from harness.application.recording.final_read import packed, read_all, reply_from
+from harness.application.recording.final_read import FUNCTIONS, packed, read_all, reply_from
 from harness.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
 from harness.application.recording.performed import ANY
 from harness.application.recording.resp import reply_of, words_of
@@ -27,6 +27,7 @@ from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.application import Application
 from harness.workloads.base import WorkloadOptions
 from targets.engine.model_recorded import RecordedCommands
+from targets.engine.resp import pack
 from tests.application.recording.conversation import Tape
 
 KINDS = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
@@ -77,13 +78,74 @@ def test_each_key_is_read_as_what_it_is() -> None:
     assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
     asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
     assert asked == [
-        (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"),
+        (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"), (b"PTTL", b"a"),
         (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
+        (b"PTTL", b"l"),
     ]  # fmt: skip
     replies = [reply_of(frame.data) for frame in made if frame.kind == REPLY]
-    assert (replies[3], replies[-1]) == (LONG, [b"\r\n", None, []])
+    assert (replies[3], replies[-2]) == (LONG, [b"\r\n", None, []])
     heard = [frame.data for frame in made if frame.kind == HEARD]
     assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
+
+
+def read_from(
+    answer: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
+) -> tuple[list[str], dict[Any, str]]:
+    """Return the recorded commands of a final read after its SELECT, and the refused keys."""
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, answer))
+    server.start()
+    refused: dict[Any, str] = {}
+
+    def frames() -> Any:
+        refused.update((yield from read_all(ours, "n1", {0: keys}, 1)))
+
+    with ours:
+        requests = [frame.data for frame in frames() if frame.kind == REQUEST]
+    server.join()
+    return [b" ".join(words_of(each)).decode() for each in requests[1:]], refused
+
+
+def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
+    fields = [b"f%d" % n for n in range(1001)]
+    replies = {
+        (b"TYPE", b"h"): b"+hash\r\n",
+        (b"TYPE", b"s"): b"+stream\r\n",
+        (b"HGETALL", b"h"): pack([word for field in fields for word in (field, b"v")]),
+        (b"XINFO", b"GROUPS"): b"*1\r\n*4\r\n+name\r\n+g\r\n+pending\r\n:7\r\n",
+    }
+    asked, refused = read_from(
+        lambda words: replies.get(words[:2], b"+OK\r\n"), [b"h", b"s", FUNCTIONS]
+    )
+    assert refused == {}
+    assert asked == [
+        "TYPE h", "TYPE s", "FUNCTION LIST WITHCODE", "HGETALL h", "PTTL h", "XRANGE s - +",
+        "PTTL s", "XINFO STREAM s", "XINFO GROUPS s",
+        f"HPTTL h FIELDS 1000 {b' '.join(fields[:1000]).decode()}", "HPTTL h FIELDS 1 f1000",
+        "XPENDING s g - + 8", "XINFO CONSUMERS s g",
+    ]  # fmt: skip
+
+
+def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
+    sent: list[bytes] = []
+
+    def old_server(words: tuple[bytes, ...]) -> bytes:
+        sent.append(words[0])
+        replies = {b"SELECT": b"+OK\r\n", b"TYPE": b"+hash\r\n", b"HGETALL": pack([b"f", b"v"])}
+        return replies.get(words[0], b"-ERR unknown command\r\n")
+
+    asked, refused = read_from(old_server, [FUNCTIONS, *(b"%d" % n for n in range(1000))])
+    assert refused == {}
+    assert {each.split()[0] for each in asked} == {"TYPE", "HGETALL"}
+    assert len(asked) == 2000
+    assert sent.count(b"HPTTL") <= 200
+
+
+@pytest.mark.parametrize("wrong", [b":1\r\n", b"$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n*1\r\n*0\r\n"])
+def test_a_reply_of_the_wrong_shape_is_left_to_the_checker(wrong: bytes) -> None:
+    replies = {(b"TYPE", b"h"): b"+hash\r\n", (b"TYPE", b"s"): b"+stream\r\n"}
+    asked, _ = read_from(lambda words: replies.get(words, wrong), [b"h", b"s", ANY])
+    assert asked[-1] == "XINFO GROUPS s"
 
 
 def refuse(words: tuple[bytes, ...]) -> bytes:
