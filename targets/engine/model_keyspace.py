@@ -13,18 +13,17 @@ recording began, and those that a command changes which this engine lacks.
 from __future__ import annotations
 
 import random
-import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
-from targets.engine.frozen import Deadline, Frozen, copied
+from targets.engine.frozen import Deadline, copied
 from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all, unnoticed
 from targets.engine.model_choices import id_at, is_chosen, may_trim
 from targets.engine.model_listings import LISTINGS, differences
 from targets.engine.model_replies import COUNTING, agrees, capitals, is_error, reply_of
-from targets.engine.model_scripts import Script
+from targets.engine.model_script_calls import SCRIPTS, run_script
 from targets.engine.protocol import Context
 from targets.engine.resp import BadSyntax, Error, to_resp2
 from targets.engine.state import State
@@ -37,21 +36,13 @@ NEVER_MS: Final = 1 << 50  # after any time of a run
 OTHER: Final = "other"  # the operation of a command that this engine can't follow
 WATCH: Final = "WATCH"
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
-SCRIPTS: Final = frozenset({"EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO"})
 # Codes of errors that depend on the data alone: with any other one a server may refuse anything.
 _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
-# Those with which it refuses a script, so that no part of it was executed.
-_REFUSED: Final = frozenset(
-    {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
-     "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
-)  # fmt: skip
 # What fixes a key whole, whatever it held: the key is as after this command on an absent one.
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
 _ABOUT_DEADLINES: Final = frozenset({*COUNTING, "PERSIST", "GETEX"})
-_TIMED: Final = re.compile(rb"(?i)\b(time|p?ttl|p?expiretime)\b")  # commands that tell the time
-TIMELESS: Final = 5  # calls of a script after which it is not expected to ask for the time
 _NO_CHANCE: Final = random.Random(0)
 Keys = Collection[bytes]
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
@@ -70,7 +61,7 @@ class Copy(NamedTuple):
     unknown: bool
 
 
-class _Sent(NamedTuple):
+class Sent(NamedTuple):
     """A command with its reply. `called`, `returned`: the times between which it was executed."""
 
     entry: CommandSpec[Any]
@@ -120,11 +111,11 @@ class Keyspace:
         self.clustered = False
         self.shared = False
         self.strangers = False
-        self._commands = commands_of(version)
+        self.commands = commands_of(version)
         self._before = set(self.unknown)
         self._fields_expire = version.since((7, 4), (9, 0))
         self._shortest = version.since((7, 2), (7, 2))
-        self._slack_ms = slack_ms
+        self.slack_ms = slack_ms
 
     # --- operations
 
@@ -144,7 +135,7 @@ class Keyspace:
             self.clear()
             return True
         if words[0] != "EXEC":
-            return self._run(words, seen, known, times)
+            return self.run(words, seen, known, times)
         if known and seen is None:  # a server may always abort it
             return True
         for number in words[1]:
@@ -154,7 +145,7 @@ class Keyspace:
             self.broken.discard(number)
         replies = seen if known else (None,) * len(words[2])
         return len(replies) == len(words[2]) and all(
-            self._run(command, reply, known, times)
+            self.run(command, reply, known, times)
             for command, reply in zip(words[2], replies, strict=True)
         )
 
@@ -259,13 +250,13 @@ class Keyspace:
 
     # --- commands
 
-    def _run(self, words: Any, seen: Any, known: bool, times: tuple[int, int | None]) -> bool:
+    def run(self, words: Any, seen: Any, known: bool, times: tuple[int, int | None]) -> bool:
         command = encoded(words)
-        entry = find(self._commands, command)
+        entry = find(self.commands, command)
         if entry is None or not entry.fits(command):
             return True
         scripted = entry.name in SCRIPTS
-        if is_error(seen) and (seen[0][1] in _REFUSED if scripted else seen[0][1] not in _OF_DATA):
+        if not scripted and is_error(seen) and seen[0][1] not in _OF_DATA:
             return True
         try:
             keys = entry.keys_of(command)
@@ -274,9 +265,9 @@ class Keyspace:
         ends = self.state.expires
         if ends:
             self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
-        sent = _Sent(entry, command, words, keys, seen, known, *times)
+        sent = Sent(entry, command, words, keys, seen, known, *times)
         if scripted:
-            return self._script(sent)
+            return run_script(self, sent)
         if self.unknown and not self.unknown.isdisjoint(keys):
             return self._learnt(sent)
         if entry.name == "SPOP" and not is_error(seen):
@@ -293,7 +284,7 @@ class Keyspace:
                 sent = sent._replace(command=(*command[:at], seen.encode(), *command[at + 1 :]))
         return self._called(sent)
 
-    def _is_chosen(self, sent: _Sent) -> bool:
+    def _is_chosen(self, sent: Sent) -> bool:
         """Return whether the server may have chosen what a command returned, or did."""
         if not is_chosen(sent.entry.name, sent.words):
             return False
@@ -302,105 +293,29 @@ class Keyspace:
         stream = self.state.values.get(sent.command[1])
         return may_trim(sent.command, len(stream) if isinstance(stream, Stream) else 0)
 
-    def _called(self, sent: _Sent) -> bool:
+    def _called(self, sent: Sent) -> bool:
         """Execute a command as it is."""
         entry, seen = sent.entry, sent.seen
-        spread = self._spread(sent.keys) + sent.lasted if entry.name in COUNTING else 0
+        spread = self.spread(sent.keys) + sent.lasted if entry.name in COUNTING else 0
         same = unnoticed(entry.name, sent.keys, self.state) if self.watches else ()
-        call = Call(self.state, self._commands, Context(sent.called, _NO_CHANCE))
+        call = Call(self.state, self.commands, Context(sent.called, _NO_CHANCE))
         reply = call.run(sent.command)
         if call.writes:
-            self._wrote(call.writes, sent.lasted, same)
+            self.wrote(call.writes, sent.lasted, same)
         if not sent.known:
             return True
         if isinstance(reply, BadSyntax) and not is_error(seen):  # a newer server understands it
             if entry.write:
                 self.forget(sent.keys, sent.entry.name)
             return True
-        return agrees(entry.name, self._shown(sent.words, reply), seen, spread)
+        return agrees(entry.name, self.shown(sent.words, reply), seen, spread)
 
-    def _shown(self, words: Any, reply: Any) -> Any:
+    def shown(self, words: Any, reply: Any) -> Any:
         if isinstance(reply, Deadline):
             reply = int(reply)
         return reply_of(words, to_resp2(reply, shortest=self._shortest))
 
-    def _script(self, sent: _Sent) -> bool:
-        """Execute a script, which may use keys that it does not declare."""
-        command, seen = sent.command, sent.seen
-        by_sha = sent.entry.name.startswith("EVALSHA")
-        text = self.state.scripts.get(command[1].lower()) if by_sha else command[1]
-        if text is None:
-            self.forget(sent.keys, sent.entry.name)
-            self.strangers = True
-            return True
-
-        asks = self.timeless.get(text, 0) < TIMELESS and _TIMED.search(text) is not None
-        late = self._at_the_latest(sent, text) if asks else None
-        if late is not None:  # it can't have been executed earlier than this
-            sent = sent._replace(called=sent.called - self._slack_ms)
-        call = self._scripted(sent, text, sent.called)
-        reply = call.run(command)
-        shown = self._shown(sent.words, reply)
-        if asks and not call.timed:
-            self.timeless[text] = self.timeless.get(text, 0) + 1
-        by_time = self._differing(late[1]) if late is not None and call.timed else ()
-        # Versions differ in how they name an error within a script, and it may make up its own.
-        fits = (
-            not sent.known
-            or shown == seen
-            or (is_error(shown) and is_error(seen))
-            or call.reorders(shown, seen)
-            or (late is not None and call.timed and shown != late[0])
-        )
-        if (
-            call.chance
-            or (call.timed and late is None)
-            or (call.listed and (self.unknown or self.clustered or self.shared or self.strangers))
-            or not self.unknown.isdisjoint(call.needed)
-            or (isinstance(reply, Error) and not is_error(seen))
-            or (not fits and call.excuses(shown, seen))
-        ):
-            if not sent.entry.name.endswith("_RO"):
-                self.forget({*sent.keys, *call.writes}, sent.entry.name)
-                self.strangers = self.strangers or bool(call.writes)
-            return True
-        lasted = sent.lasted + (0 if late is None else self._slack_ms)
-        self._wrote(call.writes, lasted, call.writes.keys() - call.changed)
-        self.forget(call.stamped, "XADD in scripts")
-        self.forget(self.unknown.intersection(call.writes))
-        self.forget(by_time, "the time in scripts")
-        return fits
-
-    def _scripted(self, sent: _Sent, text: bytes, time_ms: int) -> Script:
-        def note(key: bytes) -> None:
-            if key not in sent.keys and key not in self.used:
-                self.used[key] = self.copy(key)
-
-        return Script(self.state, self._commands, Context(time_ms, _NO_CHANCE), text, note)
-
-    def _at_the_latest(self, sent: _Sent, text: bytes) -> tuple[Any, dict[bytes, Any]] | None:
-        """Return what a script would reply, and leave in its keys, if it was executed as late as
-        possible; None if nobody knows when that is. What comes out then, and as early as possible,
-        came out in between, too."""
-        if sent.returned is None:
-            return None
-        before = {key: self.copy(key) for key in sent.keys}
-        end = sent.returned + self._slack_ms + self._spread(sent.keys)
-        call = self._scripted(sent, text, end)
-        shown = self._shown(sent.words, call.run(sent.command))
-        held = {key: self._held(key) for key in {*before, *self.used, *call.writes}}
-        self.put_back({**self.used, **before})
-        return shown, held
-
-    def _differing(self, held: Mapping[bytes, Any]) -> list[bytes]:
-        """Return the keys that hold something else."""
-        return [key for key, value in held.items() if self._held(key) != value]
-
-    def _held(self, key: bytes) -> Any:
-        value = self.state.values.get(key)
-        return None if value is None else Frozen(copied(value))
-
-    def _popped(self, sent: _Sent) -> bool:
+    def _popped(self, sent: Sent) -> bool:
         """Take those members from a set that SPOP has returned."""
         command, seen = sent.command, sent.seen
         held: Any = self.state.values.get(command[1]) or ()
@@ -416,14 +331,14 @@ class Keyspace:
         if len(members) != min(len(held), wanted) or not all(m in held for m in members):
             return False
         if members:
-            call = Call(self.state, self._commands, Context(sent.called, _NO_CHANCE))
+            call = Call(self.state, self.commands, Context(sent.called, _NO_CHANCE))
             call.run((b"SREM", command[1], *members))
-            self._wrote(call.writes, 0)
+            self.wrote(call.writes, 0)
         return True
 
     # --- keys of unknown value
 
-    def _learnt(self, sent: _Sent) -> bool:
+    def _learnt(self, sent: Sent) -> bool:
         """Note what a command tells of keys that may hold anything."""
         name, keys, seen = sent.entry.name, sent.keys, sent.seen
         if _fixes(sent):
@@ -444,7 +359,7 @@ class Keyspace:
             return True
         self.unknown.difference_update(keys)
         if made:
-            Call(self.state, self._commands, Context(sent.called, _NO_CHANCE)).run(made)
+            Call(self.state, self.commands, Context(sent.called, _NO_CHANCE)).run(made)
             self.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
         self.written.update(keys)
         if sent.entry.write:
@@ -453,13 +368,13 @@ class Keyspace:
 
     # --- what has changed
 
-    def _wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
+    def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
         """Note which keys were written; `same`: those that did not change for who watches them."""
         ends = self.state.expires
         for key in keys:
             end = ends.get(key)
             if end is not None and type(end) is not Deadline:
-                slack = self._slack_ms
+                slack = self.slack_ms
                 ends[key] = Deadline.of(end - slack, end + lasted + slack)
         self.written.update(keys)
         self._break([key for key in keys if key not in same] if same else keys)
@@ -471,7 +386,7 @@ class Keyspace:
                 del self.watches[number]
                 self.broken.add(number)
 
-    def _about_unknown_deadline(self, sent: _Sent) -> bool:
+    def _about_unknown_deadline(self, sent: Sent) -> bool:
         """Return whether a command depends on a deadline that nobody has seen."""
         ends = self.state.expires
         if not ends or all(ends.get(key, 0) < NEVER_MS for key in sent.keys):
@@ -480,12 +395,12 @@ class Keyspace:
             capitals(sent.words[3:])
         )
 
-    def _spread(self, keys: Keys) -> int:
+    def spread(self, keys: Keys) -> int:
         ends = [self.state.expires.get(key) for key in keys]
         return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)
 
 
-def _fixes(sent: _Sent) -> bool:
+def _fixes(sent: Sent) -> bool:
     """Return whether a command has fixed its keys whole, whatever they held."""
     if is_error(sent.seen):
         return False

@@ -18,11 +18,11 @@ from harness.models.base import INCONSISTENT, unknown_operation
 from targets.engine.commands import commands_of
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
 from targets.engine.model import AnyOf, any_of
+from targets.engine.model_direct import Direct
 from targets.engine.model_keyspace import (
     FLUSHES,
     NEVER_MS,
     OTHER,
-    SCRIPTS,
     WATCH,
     Copy,
     Keyspace,
@@ -31,6 +31,7 @@ from targets.engine.model_keyspace import (
 )
 from targets.engine.model_parts import Differences, differences
 from targets.engine.model_replies import reply_of
+from targets.engine.model_script_calls import SCRIPTS
 from targets.engine.model_scripts import FirstCommand
 from targets.engine.model_values import Given, given, shown
 from targets.engine.model_waits import alone, served
@@ -205,6 +206,10 @@ class RecordedCommands:
         made.clustered, made.shared = self.clustered, self.shared
         made.timeless = self._timeless
         return made
+
+    def direct(self, keyspace: Keyspace) -> Direct:
+        """Return the fast path for plain commands on a keyspace."""
+        return Direct(keyspace, self.version)
 
     def state_of(self, kept: Mapping[bytes, Copy], watched: Watched) -> Known:
         """Return the state in which some keys hold what was kept of them."""
