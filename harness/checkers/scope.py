@@ -18,6 +18,7 @@ from itertools import pairwise
 from typing import Final, Protocol, runtime_checkable
 
 from harness.checkers.replica_lag import ReplicaLag
+from harness.history.application_events import TrafficSeen
 from harness.history.events import (
     Compared,
     Event,
@@ -65,6 +66,7 @@ def scope_of(recorded: Recorded, workload: Acting, nodes: Sequence[str]) -> Scop
             operations[p.invoke.f] += 1
             if p.done.node is not None:
                 answered[p.done.node] = None
+    operations.update(omitted_operations(recorded))
     cuts = _Cuts(recorded, nodes)
     return Scope(
         operations=dict(sorted(operations.items())),
@@ -76,6 +78,12 @@ def scope_of(recorded: Recorded, workload: Acting, nodes: Sequence[str]) -> Scop
         faults=cuts.by_fault(),
         failovers=_failovers(recorded, workload),
     )
+
+
+def omitted_operations(recorded: Recorded) -> dict[str, int]:
+    """Return by kind how many successful operations a sampled history lacks."""
+    found = (event.what.verified for event in recorded.events.of(TrafficSeen))
+    return next((verified.omitted for verified in found if verified is not None), {})
 
 
 def untested(found: Scope, record: RunRecord) -> Iterator[str]:

@@ -19,9 +19,8 @@ from harness.environments.secured import Secured
 from harness.inputs.credentials import Credentials
 from harness.native._core import Traffic
 
-# A database may run for weeks beside programs that nobody tests right now. No verdict takes more
-# commands than this: see `harness.application.recording.room`.
-MOST_COMMANDS: Final = 4_000_000
+# A database may run for weeks beside programs that nobody is testing at the moment.
+MOST_COMMANDS: Final = 50_000_000
 MOST_BYTES: Final = 8 << 30
 
 

@@ -29,7 +29,7 @@ from harness.checkers.claims.routes import TrueRoutes
 from harness.checkers.claims.slots import OneOwner
 from harness.checkers.claims.wait import KeptByReplicas
 from harness.checkers.reach import bypassed_disks, unaffected_clocks
-from harness.checkers.scope import hardly_tested, scope_of, untested
+from harness.checkers.scope import hardly_tested, omitted_operations, scope_of, untested
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import OthersSeen
@@ -185,6 +185,11 @@ def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[
                 f"the {began.what.fault} fault at {began.time / 1e9:.1f} s had no effect: "
                 f"{measured({REPLIED: replied})}"
             )
+    if omitted := sum(omitted_operations(recorded).values()):
+        yield (
+            f"{omitted:,} operations were checked but not stored, so the report's timeline and "
+            "plots show a sample; pass --keep-values to store all"
+        )
     if spec.clients == "stubborn":
         yield (
             "half of the clients ignored failovers and kept using their primary until it returned "

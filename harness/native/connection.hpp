@@ -217,6 +217,7 @@ class Connection {
   const Flow& there() const { return there_.flow(); }
 
   void connect(int dialled) {
+    if (conversation_) conversation_->connected(dialled);
     open(server_, dialled);
     there_.pump();
     watch();

@@ -2,6 +2,8 @@
 // `harness/application/recording/frames.py` describes it.
 #pragma once
 
+#include <netinet/in.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -30,7 +32,7 @@ inline int64_t monotonic_ns() {
 #endif
 }
 
-enum class Frame : uint8_t { OPENED = 1, REQUEST, REPLY, HEARD, CLOSED, LOST };
+enum class Frame : uint8_t { OPENED = 1, REQUEST, REPLY, HEARD, CLOSED, LOST, PORT };
 
 // How much was said so far. `writes`: the commands that may write.
 struct Heard {
@@ -118,6 +120,17 @@ class Conversation {
     recorder_.write(Frame::OPENED, number_, monotonic_ns(), node);
   }
   Conversation(const Conversation&) = delete;
+
+  // Records the local port of the socket that leads to the server. The server's MONITOR output
+  // identifies the connection by it.
+  void connected(int fd) {
+    sockaddr_in local{};
+    socklen_t size = sizeof local;
+    if (getsockname(fd, reinterpret_cast<sockaddr*>(&local), &size) != 0) return;
+    if (local.sin_family != AF_INET) return;
+    now_ = monotonic_ns();
+    write(Frame::PORT, std::to_string(ntohs(local.sin_port)));
+  }
 
   // The application has sent these bytes.
   void sent(std::string_view piece) {

@@ -62,6 +62,7 @@ class MemoryDB(OperatorCommands):
     depends_on: frozenset[Disturbance] = frozenset(
         {"links", "processes", "disks", "roles", "clock-rate"}
     )
+    monitor_command = "MONITOR-SCRIPTS"  # for the observer of applications
     hands_over = marks_points = True
     takeover_point = "a replica took over from an earlier primary"
     azs: Sequence[str] = AZS

@@ -102,7 +102,7 @@ def test_what_came_after_the_application_had_closed_was_not_heard(tmp_path: Path
         await asyncio.sleep(0.5)
 
     got = recorded(tmp_path, Spec(target="redis", nodes=1), application)
-    kinds = [frame.kind for frame in got]
+    kinds = [frame.kind for frame in got if frame.kind != frames.PORT]
     assert kinds == [frames.OPENED, frames.REQUEST, frames.REPLY, frames.CLOSED]
 
 

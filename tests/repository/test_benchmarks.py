@@ -38,7 +38,7 @@ BRIEFLY = {
     "report.py": ["--operations", "1000", "--no-browser"],
     "resume.py": ["--rounds", "2"],
     "shards.py": ["--rounds", "1", "--requests", "500"],
-    "steady.py": ["--seconds", "2"],
+    "applications.py": ["--commands", "30000", "--connections", "8"],
     "simulation.py": ["--rounds", "1", "--seconds", "3"],
     "throughput.py": ["--rounds", "1", "--seconds", "0.5"],
     "unordered.py": ["--seeds", "1", "--only", "Viper, Cheng RM"],

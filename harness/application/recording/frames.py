@@ -24,6 +24,7 @@ REPLY: Final = 3  # a reply or a push message, whole: when its last byte reached
 HEARD: Final = 4  # how many replies of the connection the application was given so far, whole
 CLOSED: Final = 5  # `BY_APPLICATION` or `BY_SERVER`
 LOST: Final = 6  # why the rest of the connection can't be followed
+PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
@@ -76,7 +77,7 @@ def _frames(path: Path, file: IO[bytes]) -> Iterator[Frame]:
         size, whole = 0, len(chunk)
         while whole - at >= HEAD_BYTES:
             kind, connection, time, size = _HEAD.unpack_from(chunk, at)
-            if not OPENED <= kind <= LOST:
+            if not OPENED <= kind <= PORT:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{passed + at} (kind {kind})"

@@ -1,9 +1,9 @@
-"""From recorded frames to the operations of a history.
+"""Turns recorded frames into the operations of a history.
 
-`operations` reads the file once. Connections are followed one by one (`conversations`, `sessions`),
-and what they did is collected (`performed`) until the last frame, as only then it is known which
-keys belong together and what the application has heard. Operations are made while they are taken,
-in order of time: there are too many to keep each of them as an invocation and a completion.
+Each connection is followed separately (`conversations`, `sessions`), and its operations are
+collected (`performed`) until the last frame, because only then is it known which keys belong
+together and which replies the application received. With a streaming check, most operations are
+verified while they are read and are not collected (`sampling`).
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ from typing import Final, NamedTuple
 
 from harness.application.recording import frames
 from harness.application.recording.conversations import Conversation, Exchange
+from harness.application.recording.final_read import FUNCTIONS
 from harness.application.recording.frames import HEARD, REPLY, REQUEST
 from harness.application.recording.grouping import grouped, looked_into
+from harness.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
 from harness.application.recording.ordering import Operations
 from harness.application.recording.performed import ANY, Collected, Performed
-from harness.application.recording.resp import words_of
+from harness.application.recording.resp import Words, words_of
 from harness.application.recording.roles import Primaries, find_replicas
 from harness.application.recording.room import MOST_BYTES, Room
+from harness.application.recording.sampling import Sampler, StreamingCheck
 from harness.application.recording.server import Server
 from harness.application.recording.sessions import Session
 from harness.application.recording.values import Values
@@ -32,6 +35,7 @@ from harness.history.events import NodeRole
 NAMED: Final = 20  # commands and reasons in what is said of the whole
 LONG: Final = 80  # characters of each reason
 UNSEEN: Final = "another connection could not be followed from then on"
+MAX_LAG_NS: Final = 500_000_000  # for which the streaming check waits for a late reply
 Calls = Counter[tuple[str, bytes]]  # by node and name of the command
 Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[frames.Frame]]
 
@@ -45,7 +49,8 @@ class Recording(NamedTuple):
     """What an application said to servers. `seen`: what the history says of it as a whole.
     `executed`: how often each node executed each command, by (node, name); `unanswered`: how often
     it may have, beside. `keys`: those that were used, each with its database; None if scripts may
-    have used any. `cut`: when it ends, in ns of the history, if there was no room for more."""
+    have used any. `cut`: when it ends, in ns of the history, if there was no room for more.
+    `verified_keys`: the written keys of which the history has only a sample of the operations."""
 
     operations: Operations
     seen: TrafficSeen
@@ -53,94 +58,152 @@ class Recording(NamedTuple):
     unanswered: Calls
     keys: Sequence[tuple[int, bytes]] | None
     cut: int | None = None
+    verified_keys: Sequence[tuple[int, bytes]] = ()
 
 
 class _Connection:
-    """A connection that is followed. `unheard`: operations with the number of their replies."""
+    """A recorded connection.
 
-    def __init__(
-        self, session: Session, collected: Collected, executed: Calls, unanswered: Calls
-    ) -> None:
-        self._session, self._collected = session, collected
-        self._executed, self._unanswered = executed, unanswered
+    Attributes:
+        monitored: What MONITOR showed of it, if its node was observed.
+    """
+
+    def __init__(self, session: Session, connections: _Connections) -> None:
         self.conversation = Conversation(self._done)
+        self.monitored: Monitored | None = None
+        self.time = 0  # of the last frame
+        self._session, self._all = session, connections
+        self._operations = connections.collected.operations
+        self._check = None if connections.sampler is None else connections.sampler.check
+        # Operations whose replies the application has not received yet, with the reply's number.
         self._unheard: deque[tuple[int, Performed]] = deque()
-        self._time = 0  # of the last frame
+        self._queued_scripts: list[Words] = []
 
-    def take(self, frame: frames.Frame, at: int) -> None:
-        kind, self._time = frame.kind, frame.time
-        if kind == HEARD:
-            heard = int.from_bytes(frame.data, "little")
-            while self._unheard and self._unheard[0][0] <= heard:
-                self._unheard.popleft()
-        elif kind == REQUEST:
-            words = words_of(frame.data)
-            if words:
-                self.conversation.asked(words, frame.time, at)
-        elif kind == REPLY:
-            self.conversation.answered(frame.data, frame.time)
+    def heard(self, replies: int) -> None:
+        while self._unheard and self._unheard[0][0] <= replies:
+            self._unheard.popleft()
 
     def end(self) -> None:
         self.conversation.ended()
         for _, made in self._unheard:
             made.heard = False
         self._unheard.clear()
+        if self.monitored is not None:
+            self.monitored.close()
 
     def _done(self, exchange: Exchange) -> None:
-        if exchange.reply is None:
-            exchange.returned = self._time
-        if exchange.reply is None:
-            self._unanswered[self._session.node, exchange.name] += 1
-        elif exchange.reply[0] not in b"-!":
-            self._executed[self._session.node, exchange.name] += 1
-        made = self._collected.operations
+        reply, executed_ns = exchange.reply, exchange.returned
+        if reply is None:
+            exchange.returned = self.time
+            self._all.unanswered[self._session.node, exchange.name] += 1
+        elif self.monitored is not None:
+            executed_ns = self.monitored.executed_ns(exchange)
+            if self._queued_scripts or exchange.name in SCRIPT_CALLS:
+                self._trace(self.monitored, exchange, reply)
+        if self._check is not None:
+            self._check.executed_ns = executed_ns
+        elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
+            self._all.executed[self._session.node, exchange.name] += 1
+        made = self._operations
         before = len(made)
         self._session.take(exchange)
-        if exchange.reply is not None:
-            for each in made[before:]:
-                self._unheard.append((exchange.number, each))
+        if len(made) > before and reply is not None:
+            self._unheard.extend((exchange.number, each) for each in made[before:])
+
+    def _trace(self, monitored: Monitored, exchange: Exchange, reply: bytes) -> None:
+        """Add to a script call, or to the EXEC of queued calls, what the scripts executed."""
+        if exchange.name in SCRIPT_CALLS:
+            if reply == b"+QUEUED\r\n":
+                self._queued_scripts.append(exchange.words)
+            else:
+                exchange.traces = monitored.traces(exchange, [exchange.words])
+        elif exchange.name in (b"EXEC", b"DISCARD", b"RESET"):
+            calls, self._queued_scripts = self._queued_scripts, []
+            if exchange.name == b"EXEC" and reply[:1] == b"*" and reply[1:2] != b"-":
+                exchange.traces = monitored.traces(exchange, calls)
 
 
 class _Connections:
-    """All connections of a file. `lost`: how many could not be followed to their end, and why;
-    `until`: when the first one was lost, or all were `cut`."""
+    """One pass over the connections of a file.
 
-    def __init__(self, collected: Collected) -> None:
-        self.opened: dict[int, tuple[int, str]] = {}  # when, and to which node
+    Attributes:
+        opened: When each connection was opened, and to which node.
+        lost: How many connections could not be followed to their end, by reason.
+        until: When the first connection was lost, or the recording was cut.
+        is_cut: When the memory limit was reached.
+    """
+
+    def __init__(
+        self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int
+    ) -> None:
+        self.collected = Collected(server)
+        self.sampler = None if check is None else Sampler(check, self.collected, commands)
+        self.opened: dict[int, tuple[int, str]] = {}
         self.commands = 0
         self.lost: Counter[str] = Counter()
         self.executed: Calls = Counter()
         self.unanswered: Calls = Counter()
         self.until: int | None = None
         self.is_cut: int | None = None
-        self._collected = collected
+        self._monitor = monitor
         self._open: dict[int, _Connection] = {}
         self._at = 0  # where the next frame begins
 
+    @property
+    def must_restart(self) -> bool:
+        """Whether the streaming check cannot be used for this recording."""
+        return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
+
+    def read(self, path: Path, most_bytes: int) -> None:
+        room, kept = Room(most_bytes), self.collected.operations
+        for frame in frames.read(path):
+            if not (room.has(frame) if self.sampler is None else len(kept) < room.operations):
+                self.cut(frame.time)
+                return
+            self.take(frame)
+            if frame.kind == HEARD and self.must_restart:
+                return
+
     def take(self, frame: frames.Frame) -> None:
-        at, kind = self._at, frame.kind
-        self._at = at + frames.HEAD_BYTES + len(frame.data)
+        at, kind, data = self._at, frame.kind, frame.data
+        self._at = at + frames.HEAD_BYTES + len(data)
         connection = self._open.get(frame.connection)
-        if kind == frames.OPENED:
-            self._begin(frame)
-        elif connection is not None:  # else it was lost before
-            connection.take(frame, at)
-            if kind == REQUEST:
-                self.commands += 1
-            elif kind == REPLY and connection.conversation.lost is not None:
+        if connection is None:  # unless it is new, it was lost before
+            if kind == frames.OPENED:
+                self._begin(frame)
+            return
+        connection.time = frame.time
+        if kind == REQUEST:
+            self.commands += 1
+            if words := words_of(data):
+                connection.conversation.asked(words, frame.time, at)
+        elif kind == REPLY:
+            connection.conversation.answered(data, frame.time)
+            if connection.conversation.lost is not None:
                 self._lose(frame, connection.conversation.lost)
-            elif kind == frames.LOST:
-                self._lose(frame, frame.data.decode())
-            elif kind == frames.CLOSED:
-                self._open.pop(frame.connection).end()
+        elif kind == HEARD:
+            connection.heard(int.from_bytes(data, "little"))
+            self._advance_check(frame.time)
+        elif kind == frames.PORT and self._monitor is not None:
+            since, node = self.opened[frame.connection]
+            connection.monitored = self._monitor.connection(node, data, since)
+        elif kind == frames.LOST:
+            self._lose(frame, data.decode())
+        elif kind == frames.CLOSED:
+            self._open.pop(frame.connection).end()
+
+    def _advance_check(self, now_ns: int) -> None:
+        if self.sampler is not None and self.sampler.check.is_due():
+            until = now_ns
+            if self._monitor is not None:
+                until = max(self._monitor.earliest_unanswered_ns(now_ns), now_ns - MAX_LAG_NS)
+            self.sampler.check.execute_until(until)
 
     def _begin(self, frame: frames.Frame) -> None:
         node = frame.data.decode()
         self.opened[frame.connection] = frame.time, node
-        session = Session(frame.connection, node, self._collected)
-        self._open[frame.connection] = _Connection(
-            session, self._collected, self.executed, self.unanswered
-        )
+        session = Session(frame.connection, node, self.sampler or self.collected)
+        self._open[frame.connection] = _Connection(session, self)
 
     def _lose(self, frame: frames.Frame, why: str) -> None:
         connection = self._open.pop(frame.connection)
@@ -157,6 +220,7 @@ class _Connections:
     def end(self) -> None:
         for connection in self._open.values():
             connection.end()
+        self._open.clear()
 
 
 def operations(
@@ -170,6 +234,9 @@ def operations(
     whole: bool = False,
     last: Last = nothing_last,
     most_bytes: int = MOST_BYTES,
+    monitor: Callable[[], Monitor | None] = lambda: None,
+    check: StreamingCheck | None = None,
+    commands: int = 0,
 ) -> Recording:
     """Read a file of frames.
 
@@ -180,21 +247,58 @@ def operations(
     values while the operations are taken. `last`: returns frames that are added to the file, given
     the keys that were written, each with its database, and a number for a new connection; `ANY`
     stands for those that scripts may have written without naming them. `most_bytes`: of memory that
-    a verdict may take; later commands are left out. Raises `HistoryError`.
+    a verdict may take; later commands are left out. `monitor`: returns the nodes' MONITOR output
+    from its beginning. `check`: verifies operations, of which only a sample is kept; `commands` is
+    then the approximate size of the recording. Raises `HistoryError`.
     """
-    collected = Collected(server)
-    connections = _Connections(collected)
-    room = Room(most_bytes)
-    for frame in frames.read(path):
-        if not room.has(frame):
-            connections.cut(frame.time)
-            break
-        connections.take(frame)
-    written = {key for each in collected.operations if each.writes for key in each.keys}
-    names = [collected.keys.names[key] for key in sorted(written - collected.anys())]
-    names += [(database, ANY) for database in collected.scripted()]
+
+    def read(check: StreamingCheck | None) -> _Connections:
+        connections = _Connections(server, monitor(), check, commands)
+        connections.read(path, most_bytes)
+        return read(None) if connections.must_restart else connections
+
+    connections = read(check)
+    if connections.until is None:  # nothing later than that would be checked
+        _append_final_read(path, connections, last)
+    connections.end()
+    if connections.sampler is not None:
+        check = connections.sampler.check
+        if check.finish() or connections.must_restart:
+            connections = read(None if connections.must_restart else check)
+            connections.end()
+    collected, sampler = connections.collected, connections.sampler
+    made = grouped(collected)
     if connections.until is not None:
-        last = nothing_last  # nothing later than this is judged
+        made = _before(made, connections.until)
+    find_replicas(made, connections.opened, primaries, said, since, collected.needs_primary)
+    values = Values(path, looked_into(collected.keys, made), whole=whole)
+    scripts_wrote_anywhere = not _written(collected).isdisjoint(collected.anys())
+    return Recording(
+        Operations(
+            made, collected.keys, values, since, ahead_ms, sampler.sampled if sampler else ()
+        ),
+        _seen(connections, collected),
+        connections.executed,
+        connections.unanswered,
+        None if scripts_wrote_anywhere else collected.keys.names,
+        None if connections.is_cut is None else since(connections.is_cut),
+        sampler.check.written() if sampler else (),
+    )
+
+
+def _written(collected: Collected) -> set[int]:
+    return {key for each in collected.operations if each.writes for key in each.keys}
+
+
+def _append_final_read(path: Path, connections: _Connections, last: Last) -> None:
+    collected = connections.collected
+    names = [collected.keys.names[key] for key in sorted(_written(collected) - collected.anys())]
+    if connections.sampler is not None:
+        connections.sampler.check.in_final_read = True
+        names = list(dict.fromkeys([*names, *connections.sampler.check.written()]))
+    names += [(database, ANY) for database in collected.scripted()]
+    if collected.asked["FUNCTION"]:
+        names.append((0, FUNCTIONS))
     try:
         with path.open("ab") as file:
             for frame in last(names, max(connections.opened, default=0) + 1):
@@ -202,20 +306,6 @@ def operations(
                 connections.take(frame)
     except OSError as e:
         raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
-    connections.end()
-    made = grouped(collected)
-    if connections.until is not None:
-        made = _before(made, connections.until)
-    find_replicas(made, connections.opened, primaries, said, since, collected.needs_primary)
-    values = Values(path, looked_into(collected.keys, made), whole=whole)
-    return Recording(
-        Operations(made, collected.keys, values, since, ahead_ms),
-        _seen(connections, collected),
-        connections.executed,
-        connections.unanswered,
-        None if written & collected.anys() else collected.keys.names,
-        None if connections.is_cut is None else since(connections.is_cut),
-    )
 
 
 def _before(performed: list[Performed], time: int) -> list[Performed]:
@@ -231,10 +321,14 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
     writers: set[int] = set()
     written: set[int] = set()
     unknown: dict[str, set[int]] = {}
+    sampler = connections.sampler
+    verified = None if sampler is None else sampler.verified()
     for each in collected.operations:
         if each.type != "ok" or not each.writes:
             continue
         writers.add(each.connection)
+        if sampler is not None and each.at in sampler.sampled:
+            continue
         written.update(each.keys)
         if each.f == "other":
             unknown.setdefault(str(each.words[0]).upper(), set()).update(each.keys)
@@ -244,7 +338,8 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
         commands=connections.commands,
         idle=len(connections.opened) - len(writers),
         asked=dict(collected.asked.most_common(NAMED)),
-        written=len(written - collected.anys()),
+        written=len(written - collected.anys()) + (verified.keys if verified else 0),
+        verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:NAMED]},
         scripts=dict(collected.scripts.texts),
         lost={why[:LONG]: count for why, count in connections.lost.most_common(NAMED)},

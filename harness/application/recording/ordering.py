@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Any, Final
 
 from harness.application.recording.keys import Keys
 from harness.application.recording.performed import ANY, Performed
 from harness.application.recording.values import Values
+from harness.history.application_events import VERIFIED
 from harness.history.operations import Op
 
 CONNECTIONS_MAX: Final = 1_000_000  # `process % CONNECTIONS_MAX` is the connection
@@ -28,7 +29,10 @@ class Operations:
         values: Values,
         since: Callable[[int], int],
         ahead_ms: float,
+        verified: Container[int] = (),
     ) -> None:
+        """`verified`: the file positions of the operations that a streaming check verified."""
+        self._verified = verified
         performed.sort(key=lambda each: (each.called, each.at))
         self._performed = performed
         self._keys = keys
@@ -58,7 +62,7 @@ class Operations:
         words = self._values.filled(made.words, group, changed=changed is not None)
         value = [self._groups[group], [words, changed, self._ms(made.called), None]]
         # A read that was meant for a replica is one for this node.
-        node = made.node if made.by_replica else None
+        node = made.node if self._by_replica(made) else None
         return Op(0, self._since(made.called), "invoke", process, made.f, value, node=node)
 
     def _ended(self, made: Performed, invoke: Op, lanes: _Lanes) -> Op:
@@ -72,9 +76,13 @@ class Operations:
             lanes.free(made.connection, invoke.process)
         return Op(
             0, self._since(made.returned), made.type, invoke.process, made.f, value, made.error,
-            made.node, "replica" if made.by_replica else None,
-            how=None if made.heard else "unheard",
+            made.node, "replica" if self._by_replica(made) else None,
+            how=VERIFIED if made.at in self._verified else None if made.heard else "unheard",
         )  # fmt: skip
+
+    def _by_replica(self, made: Performed) -> bool:
+        """A verified read is linearizable, so it needs none of the allowances for replicas."""
+        return made.by_replica and made.at not in self._verified
 
     def _ms(self, time: int) -> int:
         """Return the server's time, in Unix milliseconds."""

@@ -18,9 +18,11 @@ _LINE: Final = 50
 
 
 class Room:
-    """The room for the commands of a recording. `most`: bytes."""
+    """The room for the commands of a recording. `most`: bytes. `operations`: how many short
+    operations fit."""
 
     def __init__(self, most: int) -> None:
+        self.operations = most // (_COMMAND + 6 * _LINE)
         self._left = most
         self._long: set[int] = set()  # the hashes of long replies
 

@@ -17,9 +17,11 @@ from typing import Any, Final
 
 from msgspec import structs
 
+from harness.application.checking.streaming import StreamingVerifier
 from harness.application.recording.operations import Last, Recording, nothing_last, operations
 from harness.application.running.existing_servers import Beside, beside
 from harness.application.running.final_read import last_reading
+from harness.application.running.observer import Observer, observing
 from harness.application.running.variables import has_one_address
 from harness.clients import RedisConnection, replies
 from harness.environments.protocol import ServesApplications
@@ -33,10 +35,12 @@ from harness.running.context import RunContext
 from harness.running.healing import heal
 from harness.running.record import begin_time
 from harness.running.resolving import model_of_commands
+from harness.spec import Spec
 
 LOOK_S: Final = 0.05  # between two looks at who the primaries are
 ASKED: Final = 5  # times for the time: the quickest answer errs least
 SURE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
+MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
 
 
 @contextlib.asynccontextmanager
@@ -51,6 +55,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
     model = model_of_commands(run.target.describe().version)
     found = await beside(run, env)
+    observer = run.undo.enter_context(observing(run))
     run.undo.push_async_callback(run.primaries.stop_asking)
     run.primaries.begin_asking()
     run.recorder.hold()
@@ -64,7 +69,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     finally:
         looks.cancel()
         try:
-            await shielded(write(run, env, last, ahead_ms, model, found))
+            await shielded(write(run, env, last, ahead_ms, model, found, observer))
         finally:
             if not run.spec.keep_values:
                 (run.folder.path / TRAFFIC).unlink(missing_ok=True)
@@ -112,16 +117,22 @@ async def write(
     ahead_ms: float,
     model: Any,
     found: Beside | None = None,
+    observer: Observer | None = None,
 ) -> None:
     """Write what was said, and what was recorded meanwhile. `last`: see `operations`. `found`: on
     servers that ran already."""
     run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
+    commands = 0
     try:
+        if observer is not None and found is None and _may_sample(run.spec):
+            commands = (await env.heard()).commands
         await env.end_recording()
     except EnvironmentFailed as e:
         lost = f"some of the application's traffic was not recorded: {e}"
         last = nothing_last  # it would find values that nobody was seen to write
+    if observer is not None:
+        await asyncio.to_thread(observer.stop)
     ahead_now_ms = await _clock_ahead_ms(run)
     moved_ms = 0 if ahead_now_ms is None else round(ahead_now_ms - ahead_ms)
     offset = run.now() - time.monotonic_ns()
@@ -129,8 +140,11 @@ async def write(
     recording = operations(
         file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
         primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
-        last=last,
+        last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
+        check=StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None,
     )  # fmt: skip
+    for _, key in recording.verified_keys:
+        run.keys.setdefault(key.decode("latin-1"))
     before = None if found is None else found.before(recording)
     empty = found is None or found.began_empty
     seen = structs.replace(recording.seen, empty=empty, before=before)
@@ -141,6 +155,13 @@ async def write(
         run.note(await found.others(recording, whole=whole))
     for what in (*([lost] if lost else []), *_left_out(recording)):
         run.note(Doubt(what=what))
+
+
+def _may_sample(spec: Spec) -> bool:
+    """Return whether the history may omit verified operations. Bounds on latency and outages, and
+    the comparison with a driver's calls, need every operation."""
+    bounds = spec.max_p99_s, spec.max_unavailable_s, spec.max_recovery_s, spec.driver
+    return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
 
 
 def _left_out(recording: Recording) -> Iterator[str]:

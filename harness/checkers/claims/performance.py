@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.checkers.claims.quantiles import quantiles
+from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
 from harness.history.operations import Pair
@@ -39,6 +40,7 @@ class Performance:
             if p.type == "ok" and p.done is not None:
                 latencies.setdefault(p.invoke.f, []).append((p.done.time - p.invoke.time) / 1e6)
         rate = sum(p.done is not None and p.done.time <= until for p in pairs) / seconds
+        rate *= 1 + sum(omitted_operations(recorded).values()) / len(pairs)
         evidence = {
             "ops_per_s": round(rate, 1),
             "seconds": round(seconds, 3),

@@ -60,6 +60,7 @@ class Activity:
         self.slow: deque[Slow] = deque()
         self.spikes: dict[bytes, Spikes] = {}
         self.monitors: dict[int, Connection] = {}
+        self.script_monitors: set[int] = set()  # those of them that get only scripts and PING
         self.long_ns = self._slow_ns = self._spike_ns = NEVER_NS
         self._host = host
         self._spent_ns = host.spent_ns
@@ -108,13 +109,24 @@ class Activity:
 
     def show(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
         """Send a command to the monitors. `origin`: an address, or `lua`."""
-        if "admin" in spec.flags:
+        of_script = origin == "lua" or spec.nested or spec.name == "PING"
+        if "admin" in spec.flags or not (of_script or self.monitors_all):
             return
         words = (w.decode("latin-1").translate(_ESCAPES) for w in _redacted(spec.name, command))
         seconds, ns = divmod(self._host.wall_ns(), 10**9)
         line = f"{seconds}.{ns // 1000:06d} [0 {origin}] " + " ".join(f'"{w}"' for w in words)
-        for monitor in list(self.monitors.values()):
-            monitor.push(Simple(line.encode()))
+        for number, monitor in list(self.monitors.items()):
+            if of_script or number not in self.script_monitors:
+                monitor.push(Simple(line.encode()))
+
+    @property
+    def monitors_all(self) -> bool:
+        """Whether a monitor needs every command, including those of the native fast path."""
+        return len(self.monitors) > len(self.script_monitors)
+
+    def stop_monitoring(self, session: Connection) -> None:
+        self.monitors.pop(session.number, None)
+        self.script_monitors.discard(session.number)
 
 
 def _redacted(name: str, command: Command) -> Sequence[bytes]:

@@ -152,7 +152,7 @@ class Node:
     @property
     def ordinary(self) -> bool:
         """Whether nothing has to be done about a command but to execute it."""
-        watched = self.activity.monitors or self.pauses.timer or self._notes_reads
+        watched = self.activity.monitors_all or self.pauses.timer or self._notes_reads
         return not (watched or self.settings.maxmemory)
 
     def waiting_replies(self) -> int:
@@ -199,7 +199,7 @@ class Node:
         self.waits.forget(session)
         self.caches.end(session)
         self.pauses.forget(session)
-        self.activity.monitors.pop(session.number, None)
+        self.activity.stop_monitoring(session)
 
     def over_limit(self, session: Connection, size: int) -> bool:
         limit = self.settings.output_limits["pubsub" if session.subscriptions else "normal"]

@@ -27,8 +27,8 @@ def verdicts(tape, *, empty=True):
     return {name: verdict.valid for name, verdict in checked(tape, empty=empty).items()}
 
 
-def checked(tape, *, empty=True):
-    recording = tape.recording()
+def checked(tape, *, empty=True, **given):
+    recording = tape.recording(**given)
     ops = list(recording.operations)
     ops += events.operations(replace(recording.seen, empty=empty), None, 0, tape.time + 1)
     history = History()

@@ -101,7 +101,7 @@ def _reset(node: Node, session: Connection, command: Command) -> None:
     session.replies_wanted = "on"
     node.channels.forget(session)
     node.caches.end(session)
-    node.activity.monitors.pop(session.number, None)
+    node.activity.stop_monitoring(session)
     session.user, session.trusted = node.guard.users.default, node.guard.users.are_open
     session.reply(Simple(b"RESET"))
 

@@ -22,12 +22,16 @@ add_container(COMMANDS, "SLOWLOG")
 add_container(COMMANDS, "LATENCY")
 
 
+# MONITOR disables the native fast path. MONITOR-SCRIPTS does not, and shows only scripts and PING.
+@COMMANDS.command("MONITOR-SCRIPTS", 1, _ADMIN)
 @COMMANDS.command("MONITOR", 1, _ADMIN)
 @replying
 def _monitor(node: Node, session: Connection, command: Command) -> bytes:
     if session.diverted is not None:
         raise Error("ERR MONITOR isn't allowed for DENY BLOCKING client")
     node.activity.monitors[session.number] = session
+    if command[0].upper() == b"MONITOR-SCRIPTS":
+        node.activity.script_monitors.add(session.number)
     return OK
 
 
