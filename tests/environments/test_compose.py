@@ -79,6 +79,9 @@ def beside(engine: Engine, folder: Path, made: str, *options: str) -> Ran:
     for path in Path("/").iterdir():
         if path.is_dir() and path.name not in NOT_THE_MACHINES:
             words += ["--volume", f"{path}:{path}:ro"]
+    for path in sorted({ROOT, Path(sys.prefix)}):  # a clone or its environment may be in /tmp
+        if path.parts[1] in NOT_THE_MACHINES:
+            words += ["--volume", f"{path}:{path}:ro"]
     words += ["--entrypoint", sys.executable, made, "-m", "harness", "run", *options]
     done = subprocess.run([*words, "--results", str(folder)], capture_output=True, text=True,
                           env={**os.environ, **engine.env}, check=False)  # fmt: skip
