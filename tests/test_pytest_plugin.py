@@ -30,7 +30,7 @@ def test_the_plugin_in_a_sample_project(tmp_path: Path, options: list[str]) -> N
     assert "harness takes only keyword arguments, such as target=" in done.stdout
     assert "harness_target: Expected `str`, got `bool` - at `$.options[...]`" in done.stdout
     assert "TestOfUnittest::test_nothing_is_lost - Failed: inval" in done.stdout
-    assert re.search(r"FAILED .*test_nothing_is_lost - Failed: invalid: set: of", done.stdout)
+    assert re.search(r"FAILED .*test_nothing_is_lost - Failed: invalid: set: in \d", done.stdout)
     report = re.search(r"^report  (.*)$", done.stdout, re.MULTILINE)
     assert report is not None
     assert (tmp_path / report[1]).exists()

@@ -47,8 +47,9 @@ def test_what_is_found_is_shrunk_and_gets_a_test_and_the_hunt_goes_on(
     (hunt,) = (folder / "results" / "hunt").iterdir()
     stored = json.loads((hunt / "hunt.json").read_text())
     (group,) = stored["groups"]
-    assert f"found    {group['claim']}: {group['kind']}: " in told
-    assert f"1  {group['claim']}: {group['kind']}  harness run --target memorydb" in told
+    what = "log-audit: acknowledged writes are missing from the transaction log"
+    assert f"found    {what}: " in told
+    assert f"1  {what}  harness run --target memorydb" in told
     assert (group["times"], group["shrunk"]) == (1, True)
     assert f'{group["folder"]}/shrunk/report.html">minim' in (hunt / "index.html").read_text()
 
