@@ -75,13 +75,20 @@ class Judgement:
         seen = [event.what for event in recorded.events.of(TrafficSeen)]
         model.learn({sha: text for each in seen for sha, text in each.scripts.items()})
         changes = terms_of_primaries(recorded)
-        model.shared = not all(each.empty for each in seen)
+        verified = [each.verified for each in seen if each.verified is not None]
+        foreign = not all(each.empty for each in seen)
+        model.shared = foreign or bool(verified)  # listings include keys that the history omits
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         acts = recorded.history.nemesis_pairs()
         faults = [p.invoke.time for p in acts if p.invoke.f.startswith("start-")]
         failovers = Failovers(model, changes, faults)
         search = Search(model)
-        judged = Judged(search.found)
+        judged = Judged(
+            search.found,
+            operations=sum(each.commands for each in verified),
+            observed=any(each.observed for each in verified),
+            written=sum(each.keys for each in verified),
+        )
         for database, operations in by_database(recorded.primary_pairs, model).items():
             settle(operations, model)
             keys = {key for op in operations for key in op.keys}
@@ -89,7 +96,7 @@ class Judgement:
             replay = Replay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
-            if not model.shared:  # else there may be replicas that the run was not told of
+            if not foreign:  # else there may be replicas that the run was not told of
                 search.found.wrong += _waited_for_too_many(recorded, operations)
             if replay.doubts or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
