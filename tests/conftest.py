@@ -46,7 +46,7 @@ SHARED_HISTORIES = Path(
 NO_PUBLIC_HISTORIES = f"no public histories in {SHARED_HISTORIES}: set HARNESS_PUBLIC_HISTORIES"
 # Files of tools: caches, virtual environments, build results.
 TOOLS = ("__pycache__", ".git", ".venv", ".pytest_cache", ".hypothesis", ".mypy_cache",
-         ".ruff_cache", "build", "dist")  # fmt: skip
+         ".ruff_cache", "build", "dist", "nightly-")  # fmt: skip
 
 
 def files_of(root: Path) -> set[str]:

@@ -22,7 +22,7 @@ from harness.spec import Spec
 
 ENTRIES = [old for old in TABLE if "/" in old]
 PYTHON = [old for old in TABLE if "/" not in old]
-OLD = "ignore:.* now$:DeprecationWarning"
+OLD = "ignore:.* has been renamed to :DeprecationWarning"
 
 
 @pytest.mark.parametrize("old", ENTRIES)
