@@ -66,5 +66,5 @@ TLS_CERT = click.option(
     "--tls-cert",
     default=None,
     metavar="FILE",
-    help="Client certificate and its private key, for servers that require mutual TLS.",
+    help="PEM file with both the client certificate and its private key, for mutual TLS.",
 )

@@ -56,7 +56,11 @@ def _of_run(results: Results, first: str, claims: dict[str, Verdict]) -> str:
     if results.valid == UNKNOWN:
         open_ones = (each.headline for each in claims.values() if each.headline)
         return next(open_ones, OPEN)
-    return _of_valid_run(results.tested)
+    clean = _of_valid_run(results.tested)
+    # With a write concern, linearizability is measured but does not decide the verdict.
+    if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
+        return f"{clean}. The history is not linearizable, which WAIT does not guarantee"
+    return clean
 
 
 def _of_valid_run(tested: Scope | None) -> str:

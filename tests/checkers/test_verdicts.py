@@ -114,7 +114,7 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"),
              ("invoke", 0, "read", ["k", None]), ("fail", 0, "read", ["k", None])],
-            {"final": True}, "the final reads missed 1 key",
+            {"final": True}, "no final read succeeded for 1 key",
         ),
         (
             [("invoke", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"}),
@@ -151,9 +151,7 @@ def test_an_unknown_run_names_its_most_frequent_error() -> None:
         ("invoke", 0, "read", ["k", None]),
         ("fail", 0, "read", ["k", None], "no primary"),
     ]
-    assert (
-        "missed 1 key: 1 of 1 attempts ended with: no primary" in coverage(*final, final=True).why
-    )
+    assert "for 1 key: 1 of 1 attempts ended with: no primary" in coverage(*final, final=True).why
 
 
 def test_a_run_that_did_not_try_enough_says_so_once() -> None:

@@ -50,6 +50,11 @@ def two() -> Recorded:
     return recorded
 
 
+def judged_as_valid(recorded, claims):
+    results = Results(valid=True, why="", expect="valid", claims=claims)
+    return with_headlines(results, recorded).headline
+
+
 def test_a_promotion_is_named_before_a_partition() -> None:
     primaries = Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
     cut = FaultBegan(fault="partition", did=CUT)
@@ -124,6 +129,12 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
         results = Results(valid=True, why="", expect="valid", claims=holds, tested=tested)
         headline = with_headlines(results, recorded).headline
         assert headline == f"No violations in 14,587 operations{ending}"
+    waited = {
+        "acknowledged": Verdict(valid=True, why=""),
+        "linearizable": Verdict(valid=False, judged=False, why=""),
+    }
+    assert "The history is not linearizable" in judged_as_valid(recorded, waited)
+    assert "not linearizable" not in judged_as_valid(recorded, holds)
     few = {"coverage": Verdict(valid=UNKNOWN, why="no kill fault had an effect")}
     assert judged(recorded, few).headline == "Inconclusive: no kill fault had an effect"
 

@@ -115,7 +115,7 @@ class Interrupted:
             )
         why = (
             "; ".join(parts)
-            or f"no interruptions on {counted(len(writes), 'connection')} that sent writes"
+            or f"every write on {counted(len(writes), 'connection')} succeeded within 0.5 s"
         )
         evidence = {"interruptions": msgspec.to_builtins(found[:100])}
         return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)

@@ -74,7 +74,10 @@ class Availability:
         valid: Valid = longest_s <= self._most_s if writes else UNKNOWN
         if valid is True and "" in writes and CUT in _said(recorded):
             valid = UNKNOWN  # a shard that failed may be hidden by another one
-            why += "; the slot map is too fragmented to measure each shard separately"
+            why += (
+                "; --max-unavailable could not be verified, because the slot map is too fragmented "
+                "to measure each shard separately"
+            )
         outages: dict[str, Any] = {"longest_outage_s": overall_s}
         if named := {shard: by_shard_s[shard] for shard in sorted(by_shard_s) if shard}:
             outages["longest_outage_s_by_shard"] = named

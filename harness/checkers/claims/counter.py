@@ -113,7 +113,7 @@ class CounterAccounting:
                 valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
             )
         if unread:
-            why = f"the final reads missed {counted(len(unread), 'key')}"
+            why = f"no final read succeeded for {counted(len(unread), 'key')}"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not acknowledged:
             return Verdict(valid=UNKNOWN, why="no increment was acknowledged", evidence=evidence)

@@ -158,7 +158,8 @@ class Coverage:
             unread = _unread(recorded, final)
             if unread:
                 reads = [p for p in recorded.pairs if p.invoke.index >= final]
-                yield f"the final reads missed {counted(len(unread), 'key')}: {why_no_more(reads)}"
+                keys = counted(len(unread), "key")
+                yield f"no final read succeeded for {keys}: {why_no_more(reads)}"
         if not recorded.events.of(Ended):
             yield "the run did not complete"
 

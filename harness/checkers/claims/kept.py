@@ -67,7 +67,7 @@ class KeptElements:
             return findings.verdict(evidence)
         if found["unread"] and asked:
             why = (
-                "the final reads missed the in-progress elements of "
+                "no final read succeeded for the in-progress elements of "
                 f"{counted(found['unread'], 'queue')}"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)

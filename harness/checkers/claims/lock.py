@@ -95,7 +95,9 @@ class FencingTokens:
             why = NO_SUCCESSOR
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if any(lock not in final for lock in grants):
-            return Verdict(valid=UNKNOWN, why="the final reads missed a lock", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why="no final read succeeded for a lock", evidence=evidence
+            )
         why = f"fencing tokens increased monotonically across {count:,} lock grants"
         return Verdict(valid=True, why=why, evidence=evidence)
 

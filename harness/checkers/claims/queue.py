@@ -115,7 +115,7 @@ class QueueAccounting:
                 valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
             )
         if unread:
-            why = f"the final reads missed {counted(len(unread), 'queue')}"
+            why = f"no final read succeeded for {counted(len(unread), 'queue')}"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not evidence["acknowledged"] or not evidence["popped"]:
             why = "no push was acknowledged, or no element was popped"

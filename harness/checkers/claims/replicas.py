@@ -298,7 +298,7 @@ class Converged:
             return Verdict(valid=UNKNOWN, why="the run has no final reads to check against")
         if any(event.error is not None for event in recorded.events.of(Settled)):
             return Verdict(
-                valid=UNKNOWN, why="the database did not recover after the faults were healed"
+                valid=UNKNOWN, why="not checked, because recovery after the faults did not complete"
             )
         asked = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_by_node_and_key(r for r in recorded.node_reads if r.call >= start)

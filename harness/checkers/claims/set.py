@@ -101,7 +101,9 @@ class SetAccounting:
         if final is None:
             return self._unknown("the run has no final reads to check against", evidence)
         if unread:
-            return self._unknown(f"the final reads missed {counted(len(unread), 'key')}", evidence)
+            return self._unknown(
+                f"no final read succeeded for {counted(len(unread), 'key')}", evidence
+            )
         if not acknowledged:
             return self._unknown("no add was acknowledged", evidence)
         why = self._why_valid(acknowledged, counted(sum(map(len, reads.values())), "read"))
