@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from harness.application.recording.conversations import Exchange
-from harness.application.recording.resp import Words
+from harness.application.recording.resp import Words, reply_of
 
 
 class Sent(NamedTuple):
@@ -58,7 +58,7 @@ class Session:
         self.readonly = False
         self._watches: list[Watch] = []
         self._queue: list[Sent] | None = None  # in a transaction
-        self._selected = 0  # by the commands of a transaction
+        self._queued_change = False  # the transaction has a command that changes this state
         self._listener = listener
 
     def take(self, exchange: Exchange) -> None:
@@ -68,7 +68,8 @@ class Session:
         failed = reply is not None and reply[0] in b"-!"
         if self._queue is not None and name not in _AT_ONCE:
             if not failed:
-                self._add(exchange)
+                self._queue.append(Sent(self.database, exchange.words, exchange.at))
+                self._queued_change = self._queued_change or name in _CHANGES
             return
         change = _CHANGES.get(name)
         if name == b"EXEC":
@@ -77,27 +78,34 @@ class Session:
             self._watches.append(self._listener.watch(self, exchange))
         elif change is None:
             self._listener.command(self, exchange)
-        elif not failed:
+        elif not failed and (reply is not None or _is_well_formed(exchange)):
             change(self, exchange.words)
-
-    def _add(self, exchange: Exchange) -> None:
-        """Add a command to the transaction."""
-        assert self._queue is not None
-        self._queue.append(Sent(self._selected, exchange.words, exchange.at))
-        if exchange.name == b"SELECT":
-            self._selected = _number(exchange.words)
 
     def _exec(self, exchange: Exchange) -> None:
         queue, watches = self._queue, self._watches
         self._discard(exchange.words)
         if queue is None:
             return
-        if exchange.reply is None or (exchange.reply[:1] == b"*" and exchange.reply[1:2] != b"-"):
-            self.database = self._selected
+        if self._queued_change:
+            queue = self._apply_queued(queue, exchange.reply)
         self._listener.transaction(self, exchange, queue, watches)
 
+    def _apply_queued(self, queue: Sequence[Sent], reply: bytes | None) -> list[Sent]:
+        """Apply the state changes that succeeded in a transaction, and return its commands, each in
+        the database in which it ran."""
+        results = [b"OK"] * len(queue) if reply is None else reply_of(reply)
+        if type(results) is not list:  # aborted
+            return list(queue)
+        commands = []
+        for index, sent in enumerate(queue):
+            commands.append(sent._replace(database=self.database))
+            change = _CHANGES.get(sent.words[0].upper())
+            if change is not None and results[index : index + 1] == [b"OK"]:
+                change(self, sent.words)
+        return commands
+
     def _multi(self, words: Words) -> None:
-        self._queue, self._selected = [], self.database
+        self._queue, self._queued_change = [], False
 
     def _discard(self, words: Words) -> None:
         self._queue = None
@@ -107,7 +115,8 @@ class Session:
         self._watches = []
 
     def _select(self, words: Words) -> None:
-        self.database = _number(words)
+        if len(words) == 2 and words[1].isdigit():
+            self.database = int(words[1])
 
     def _readonly(self, words: Words) -> None:
         self.readonly = words[0].upper() == b"READONLY"
@@ -117,11 +126,11 @@ class Session:
         self.database, self.readonly = 0, False
 
 
-def _number(words: Words) -> int:
-    return int(words[1]) if len(words) > 1 and words[1].isdigit() else 0
+def _is_well_formed(change: Exchange) -> bool:
+    return len(change.words) == (2 if change.name == b"SELECT" else 1)
 
 
-# Commands that a transaction does not put off.
+# Commands that are executed at once in a transaction, not queued.
 _AT_ONCE: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
 _CHANGES: Final[dict[bytes, Callable[[Session, Words], None]]] = {
     b"MULTI": Session._multi,
