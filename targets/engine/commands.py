@@ -80,7 +80,10 @@ SINCE: Final[dict[str, tuple[Number | None, Number | None]]] = {
     "XDELEX": ((8, 2), None),
     "XACKDEL": ((8, 2), None),
     "DELIFEQ": (None, (9, 0)),
-    "MSETEX": (None, (9, 1)),
+    "MSETEX": ((8, 4), (9, 1)),
+    "DELEX": ((8, 4), None),
+    "INCREX": ((8, 8), None),
+    "XNACK": ((8, 8), None),
 }
 # Commands that Redis 6.2 lacks, and those that have no options there yet.
 _NOT_IN_6_2: Final = (

@@ -27,7 +27,8 @@ def _restore(call: Call, cmd: Command) -> Any:
     end_ms = integer(cmd[2])
     if end_ms < 0:
         raise Error("ERR Invalid TTL value, must be >= 0")
-    if not rdb.is_dump(cmd[3]):
+    # Newer servers write higher RDB versions. Value types that this engine lacks fail to parse.
+    if not rdb.is_dump(cmd[3], any_version=call.version.since((7, 4), (9, 0))):
         raise Error("ERR DUMP payload version or checksum are wrong")
     try:
         value = rdb.parse_dump(cmd[3])

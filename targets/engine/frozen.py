@@ -137,17 +137,20 @@ def _content(value: Value) -> Hashable:
     if isinstance(value, Set):
         return frozenset(value)
     if isinstance(value, Hash):
-        return frozenset(value.items()), frozenset(value.ends.items())
+        return frozenset(value.items()), frozenset(value.ends.items()), value.lapsed
     if isinstance(value, SortedSet):
         return "zset", frozenset(value.scores.items())
     groups = tuple((name, _of_group(group)) for name, group in value.groups.items())
     return (
         tuple(value.entries.items()), value.last_id, value.max_deleted, value.added, groups,
+        frozenset(value.unseen), value.trimmable,
     )  # fmt: skip
 
 
 def _of_group(group: Group) -> Hashable:
-    pending = tuple((i, p.consumer, p.time_ms, p.count) for i, p in group.pending.items())
+    pending = tuple(
+        (i, p.consumer, p.time_ms, p.count, p.count_varies) for i, p in group.pending.items()
+    )
     return group.last_id, group.read, pending, tuple(group.consumers.items())
 
 
@@ -163,6 +166,8 @@ def copied(value: Value, words: Container[bytes] | None = None) -> Value:
         made_hash = Hash(value)
         if value.ends:
             made_hash.ends.update(value.ends)
+        if value.lapsed:
+            made_hash.lapsed = True
         return made_hash
     if isinstance(value, SortedSet):
         made = SortedSet()
@@ -179,6 +184,7 @@ def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
         copied.last, copied.live = block.last, block.live
         made.blocks.append(copied)
     made.last_id, made.max_deleted, made.added = stream.last_id, stream.max_deleted, stream.added
+    made.unseen, made.trimmable = stream.unseen.copy(), stream.trimmable
     for name, group in stream.groups.items():
         if words is not None and name not in words:
             made.groups[name] = group
@@ -186,6 +192,9 @@ def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
         copied_group = made.groups[name] = Group(group.last_id, group.read)
         copied_group.consumers = group.consumers.copy()
         copied_group.pending = SortedDict(
-            {i: Pending(p.consumer, p.time_ms, p.count) for i, p in group.pending.items()}
+            {
+                i: Pending(p.consumer, p.time_ms, p.count, p.count_varies)
+                for i, p in group.pending.items()
+            }
         )
     return made

@@ -19,7 +19,8 @@ from targets.engine.state import State
 # What these write to a stream that exists is no change for who watches it.
 _ON_GROUPS: Final = frozenset(
     {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP|CREATE", "XGROUP|CREATECONSUMER",
-     "XGROUP|DELCONSUMER", "XGROUP|DESTROY", "XGROUP|SETID", "XREADGROUP", "XSETID"}
+     "XGROUP|DELCONSUMER", "XGROUP|DESTROY", "XGROUP|SETID", "XREADGROUP", "XSETID",
+     "XACKDEL", "XDELEX", "XNACK"}
 )  # fmt: skip
 # What returns 0 only of an absent key. XLEN does so of a stream without entries, too.
 EMPTY_IF_ABSENT: Final = frozenset({"EXISTS", "LLEN", "HLEN", "SCARD", "ZCARD"})

@@ -13,26 +13,35 @@ recording began, and those that a command changes which this engine lacks.
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from targets.engine import model_expiry
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, copied
 from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all, unnoticed
-from targets.engine.model_choices import id_at, is_chosen, may_trim
+from targets.engine.model_choices import (
+    MAY_BE_CHOSEN,
+    destinations,
+    is_determined,
+    rejects_arguments,
+)
+from targets.engine.model_expiry import EXPIRY_RULES, has_due_fields, run_with_due_fields
 from targets.engine.model_listings import LISTINGS, differences
-from targets.engine.model_replies import COUNTING, agrees, capitals, is_error, reply_of
+from targets.engine.model_replies import COUNTING, SEARCHES, agrees, capitals, is_error, reply_of
 from targets.engine.model_script_calls import SCRIPTS, run_script
+from targets.engine.model_streams import STREAM_RULES
+from targets.engine.model_uncertain_streams import is_uncertain
 from targets.engine.protocol import Context
-from targets.engine.resp import BadSyntax, Error, to_resp2
+from targets.engine.resp import Error, to_resp2
 from targets.engine.state import State
 from targets.engine.table import CommandSpec, find
-from targets.engine.values import Stream, Value
+from targets.engine.values import Hash, Set, Value
 from targets.engine.version import Version
 from targets.engine.words import bytes_of
 
-NEVER_MS: Final = 1 << 50  # after any time of a run
+NEVER_MS: Final = model_expiry.NEVER_MS
 OTHER: Final = "other"  # the operation of a command that this engine can't follow
 WATCH: Final = "WATCH"
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
@@ -42,7 +51,6 @@ _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
-_ABOUT_DEADLINES: Final = frozenset({*COUNTING, "PERSIST", "GETEX"})
 _NO_CHANCE: Final = random.Random(0)
 Keys = Collection[bytes]
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
@@ -67,7 +75,7 @@ class Sent(NamedTuple):
     entry: CommandSpec[Any]
     command: tuple[bytes, ...]
     words: Any
-    keys: Keys
+    keys: Sequence[bytes]
     seen: Any
     known: bool
     called: int
@@ -112,7 +120,6 @@ class Keyspace:
         self.shared = False
         self.strangers = False
         self.commands = commands_of(version)
-        self._before = set(self.unknown)
         self._fields_expire = version.since((7, 4), (9, 0))
         self._shortest = version.since((7, 2), (7, 2))
         self.slack_ms = slack_ms
@@ -221,7 +228,10 @@ class Keyspace:
         values, ends = self.state.values, self.state.expires
         if seen == len(values) or self.clustered or self.shared or self.strangers:
             return True
-        least = sum(key not in unsure and key not in ends for key in values)
+        least = sum(
+            key not in unsure and key not in ends and not (type(value) is Hash and value.ends)
+            for key, value in values.items()
+        )
         others = len({key for key in unsure if key not in values} | self.unknown)
         return least <= seen <= len(values) + others + self.lapsed
 
@@ -251,9 +261,15 @@ class Keyspace:
     # --- commands
 
     def run(self, words: Any, seen: Any, known: bool, times: tuple[int, int | None]) -> bool:
+        """Execute one command; return whether its reply is right. Without `known`, the command was
+        executed but its reply was not seen."""
         command = encoded(words)
         entry = find(self.commands, command)
         if entry is None or not entry.fits(command):
+            if not is_error(seen):  # any argument may be a key
+                named = [word for word in command[1:] if word in self.state.values]
+                self.forget({*command[1:2], *named}, str(words[0]).upper())
+                self.strangers = True
             return True
         scripted = entry.name in SCRIPTS
         if not scripted and is_error(seen) and seen[0][1] not in _OF_DATA:
@@ -267,48 +283,96 @@ class Keyspace:
             self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
         sent = Sent(entry, command, words, keys, seen, known, *times)
         if scripted:
-            return run_script(self, sent)
+            return self._script(sent)
         if self.unknown and not self.unknown.isdisjoint(keys):
             return self._learnt(sent)
-        if entry.name == "SPOP" and not is_error(seen):
-            return self._popped(sent)
-        if self._is_chosen(sent) or self._about_unknown_deadline(sent):
-            if entry.write:
-                self.forget(keys, entry.name)
-            return True
-        if entry.name == "XADD" and command[at := id_at(command)] == b"*":
-            if not known:
-                self.forget(keys, entry.name)
-                return True
-            if type(seen) is str:
-                sent = sent._replace(command=(*command[:at], seen.encode(), *command[at + 1 :]))
-        return self._called(sent)
+        if self._fields_expire:
+            for key in keys:
+                if has_due_fields(self.state.values.get(key), sent):
+                    return run_with_due_fields(self, sent)
+        rule = _RULES.get(entry.name)
+        return self.check(sent) if rule is None else rule(self, sent)
 
-    def _is_chosen(self, sent: Sent) -> bool:
-        """Return whether the server may have chosen what a command returned, or did."""
-        if not is_chosen(sent.entry.name, sent.words):
-            return False
-        if sent.entry.name != "XADD":
-            return True
-        stream = self.state.values.get(sent.command[1])
-        return may_trim(sent.command, len(stream) if isinstance(stream, Stream) else 0)
+    def follow(self, sent: Sent) -> bool:
+        """Execute a command by its rule, once its keys' expired fields are dealt with."""
+        if not self.unknown.isdisjoint(sent.keys):
+            return self._learnt(sent)
+        return _RULES.get(sent.entry.name, Keyspace.check)(self, sent)
 
-    def _called(self, sent: Sent) -> bool:
-        """Execute a command as it is."""
-        entry, seen = sent.entry, sent.seen
-        spread = self.spread(sent.keys) + sent.lasted if entry.name in COUNTING else 0
-        same = unnoticed(entry.name, sent.keys, self.state) if self.watches else ()
-        call = Call(self.state, self.commands, Context(sent.called, _NO_CHANCE))
+    def _script(self, sent: Sent) -> bool:
+        """Execute a script. The interpreter calls the engine directly, which would take the
+        uncertain parts of a value for facts."""
+
+        def is_inexact(value: Value | None) -> bool:
+            return is_uncertain(value) or has_due_fields(value, sent)
+
+        name = sent.entry.name
+        self.forget([key for key in sent.keys if is_inexact(self.state.values.get(key))], name)
+        right = run_script(self, sent)
+        if any(is_inexact(before.value) for before in self.used.values()):
+            self.forget({*sent.keys, *self.used}, name)
+            self.strangers = True
+            return True
+        return right
+
+    def skip(self, sent: Sent) -> bool:
+        """Accept a command that cannot be followed; the keys that it may write become unknown."""
+        if sent.entry.write and not is_error(sent.seen):
+            self.forget(destinations(sent.entry.name, sent.keys), sent.entry.name)
+        return True
+
+    def check(
+        self,
+        sent: Sent,
+        matches: Callable[[Any, Any], bool] | None = None,
+        *,
+        time_ms: int | None = None,
+        may_change_nothing: bool = False,
+    ) -> bool:
+        """Execute a command in the engine; return whether its reply is right.
+
+        Args:
+            sent: The command.
+            matches: Compares the engine's reply with the recorded one, if neither is an error.
+            time_ms: The engine's clock; by default the time of the call.
+            may_change_nothing: The server may not have written, so no WATCH must fail.
+        """
+        name, seen = sent.entry.name, sent.seen
+        spread = self.spread(sent.keys) + sent.lasted if name in COUNTING else 0
+        same: Keys = ()
+        if self.watches:
+            same = sent.keys if may_change_nothing else unnoticed(name, sent.keys, self.state)
+        context = Context(sent.called if time_ms is None else time_ms, _NO_CHANCE)
+        call = Call(self.state, self.commands, context)
         reply = call.run(sent.command)
         if call.writes:
             self.wrote(call.writes, sent.lasted, same)
+        if isinstance(reply, Error):
+            if rejects_arguments(name, reply):
+                return self.skip(sent)
+            matches = None
         if not sent.known:
             return True
-        if isinstance(reply, BadSyntax) and not is_error(seen):  # a newer server understands it
-            if entry.write:
-                self.forget(sent.keys, sent.entry.name)
-            return True
-        return agrees(entry.name, self.shown(sent.words, reply), seen, spread)
+        if matches is None or is_error(seen):
+            return agrees(name, self.shown(sent.words, reply), seen, spread)
+        return matches(self.shown(sent.words, reply), seen)
+
+    def _unless_chosen(self, sent: Sent) -> bool:
+        """Execute a command that leaves a choice to the server for some options or data."""
+        if not is_determined(sent.entry.name, sent.words, sent.keys, self.state):
+            return self.skip(sent)
+        return self.check(sent, _in_any_order if sent.entry.name in SEARCHES else None)
+
+    def _bitfield(self, sent: Sent) -> bool:
+        """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
+        but its replicas do not."""
+        before: Any = self.state.values.get(sent.keys[0], b"")
+        right = self.check(sent)
+        after: Any = self.state.values.get(sent.keys[0], b"")
+        failed = not sent.known or (isinstance(sent.seen, tuple) and None in sent.seen)
+        if right and failed and len(after) > len(before) and "FAIL" in capitals(sent.words):
+            return self.skip(sent)
+        return right
 
     def shown(self, words: Any, reply: Any) -> Any:
         if isinstance(reply, Deadline):
@@ -319,6 +383,11 @@ class Keyspace:
         """Take those members from a set that SPOP has returned."""
         command, seen = sent.command, sent.seen
         held: Any = self.state.values.get(command[1]) or ()
+        plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
+        if not plain:
+            return self.skip(sent)
+        if is_error(seen) or type(held) is not Set or (len(held) == 1 and not sent.known):
+            return self.check(sent)
         taken = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
         if not all(type(member) is str for member in taken):
             return False
@@ -345,17 +414,16 @@ class Keyspace:
             held = sum(key in self.state.values for key in set(keys))
             unknown = self.unknown.intersection(keys)
             self.unknown -= unknown
-            self._before -= unknown
             self.written.update(keys)
             if sent.known and deleted_all(name, seen, held, len(unknown)):
                 self._break(unknown)
-            return self._called(sent._replace(known=False))
+            return self.check(sent._replace(known=False))
         made = _made_by(name, sent.command, seen) if sent.known else None
-        if name == "HGETALL" and made and self._fields_expire and made[1] in self._before:
+        if name == "HGETALL" and made and self._fields_expire:
             return True  # nobody has seen until when its fields stay
         if made is None:
             if sent.entry.write and not is_error(seen):
-                self.forget(keys)
+                self.forget(destinations(name, keys), self._reason(keys))
             return True
         self.unknown.difference_update(keys)
         if made:
@@ -365,6 +433,10 @@ class Keyspace:
         if sent.entry.write:
             self._break(keys)
         return True
+
+    def _reason(self, keys: Keys) -> str:
+        """Return the command that has made one of some keys unknown, if it is recorded."""
+        return next((self.reasons[k] for k in keys if k in self.unknown and k in self.reasons), "")
 
     # --- what has changed
 
@@ -376,6 +448,11 @@ class Keyspace:
             if end is not None and type(end) is not Deadline:
                 slack = self.slack_ms
                 ends[key] = Deadline.of(end - slack, end + lasted + slack)
+            if self._fields_expire and type(value := self.state.values.get(key)) is Hash:
+                for field, end in value.ends.items():
+                    if type(end) is not Deadline:
+                        slack = self.slack_ms
+                        value.ends[field] = Deadline.of(end - slack, end + lasted + slack)
         self.written.update(keys)
         self._break([key for key in keys if key not in same] if same else keys)
 
@@ -386,18 +463,25 @@ class Keyspace:
                 del self.watches[number]
                 self.broken.add(number)
 
-    def _about_unknown_deadline(self, sent: Sent) -> bool:
-        """Return whether a command depends on a deadline that nobody has seen."""
-        ends = self.state.expires
-        if not ends or all(ends.get(key, 0) < NEVER_MS for key in sent.keys):
-            return False
-        return sent.entry.name in _ABOUT_DEADLINES or not _BY_OLD_VALUE.isdisjoint(
-            capitals(sent.words[3:])
-        )
-
     def spread(self, keys: Keys) -> int:
         ends = [self.state.expires.get(key) for key in keys]
         return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)
+
+
+_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **dict.fromkeys(MAY_BE_CHOSEN, Keyspace._unless_chosen),
+    "BITFIELD": Keyspace._bitfield,
+    "SPOP": Keyspace._popped,
+    **EXPIRY_RULES,
+    **STREAM_RULES,
+}
+
+
+def _in_any_order(expected: Any, seen: Any) -> bool:
+    """Compare the results of a geographic search, in which ties have no specified order."""
+    if isinstance(expected, tuple) and isinstance(seen, tuple):
+        return sorted(expected, key=repr) == sorted(seen, key=repr)
+    return bool(expected == seen)
 
 
 def _fixes(sent: Sent) -> bool:

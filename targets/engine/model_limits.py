@@ -16,10 +16,12 @@ _LEFT_OUT: Final = frozenset(RANDOM) - {"XADD", "XTRIM", *CHOOSING, *COUNTING} |
     "XINFO|STREAM", "MEMORY|USAGE", "EVAL", "EVALSHA", "EVAL_RO",
     "EVALSHA_RO", "SPUBLISH", "RESTORE", "XPENDING",
     "ZLEXCOUNT", "ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZREMRANGEBYLEX",
+    "DELEX", "INCREX", "XNACK",  # the engine has their effects, but not the order of their errors
 }  # fmt: skip
 _WORDS_LEFT_OUT: Final = frozenset(
-    {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON"}
-)
+    {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
+     "IDMP", "IDMPAUTO", "IFNE"}
+)  # fmt: skip
 _VALKEY_9_0: Final = Version("valkey", (9, 0))
 # Known faults of that version that would break a connection or a history; see the tests.
 _BROKEN: Final = frozenset({"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"})
@@ -29,6 +31,7 @@ def is_left_out(name: str, version: Version) -> bool:
     """Return whether no command of this name is followed."""
     return (
         name in _LEFT_OUT
+        or (name == "MSETEX" and version.kind == "redis")  # the engine has Valkey's errors
         or (version == _VALKEY_9_0 and name in _BROKEN)
         # Up to 6.2.5 they do not look at their arguments if the key is absent.
         or (version.number < (7, 0) and name in (*SEARCHES, "GEOSEARCHSTORE"))
@@ -43,6 +46,8 @@ def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Ver
             return list(words[2:]) == ["0"]  # some do not look at the key then
         # It looks for the key and the group before it counts the words.
         return name.startswith(("XGROUP", "XINFO")) and not fits
+    if name == "SET" and version.since((8, 4)):
+        return "IFEQ" in capitals(words[3:])  # the engine has Valkey's errors
     if version == _VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
         # 9.0.0 deletes a field whose deadline is past whatever the condition; 9.0.3 does not.
         return bool({"NX", "XX"} & capitals(words[3:]))

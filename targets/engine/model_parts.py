@@ -10,11 +10,13 @@ from collections import Counter, deque
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, Final
 
+from targets.engine.model_uncertain_streams import DURABLE
 from targets.engine.values import Hash, Set, SortedSet, Value
 
 Differences = dict[Hashable, Any]
 _NONE: Final[deque[bytes]] = deque()
 _DEADLINE: Final = "deadline"
+_COUNTERS: Final = "counters"  # of a stream: what XSETID sets
 
 
 def differences(
@@ -53,7 +55,11 @@ def _parts(value: Value | None) -> Mapping[Any, Hashable]:
     if isinstance(value, SortedSet):
         return value.scores
     parts: dict[Hashable, Hashable] = dict(value.entries)
+    parts[_COUNTERS] = value.last_id, value.added, value.max_deleted
     for name, group in value.groups.items():
+        parts.update(
+            {(name, c): "consumer" for c, mark in group.consumers.items() if mark == DURABLE}
+        )
         parts[name] = group.last_id
         parts.update({(name, i): (its.consumer, its.count) for i, its in group.pending.items()})
     return parts

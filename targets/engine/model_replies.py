@@ -72,11 +72,14 @@ def agrees(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
     if name.startswith("H"):
         slack_ms += FIELDS_SLACK_MS
         if isinstance(expected, tuple) and isinstance(seen, tuple) and len(expected) == len(seen):
-            return all(_counted(name, *pair, slack_ms) for pair in zip(expected, seen, strict=True))
-    return _counted(name, expected, seen, slack_ms)
+            return all(
+                counts_time(name, *pair, slack_ms) for pair in zip(expected, seen, strict=True)
+            )
+    return counts_time(name, expected, seen, slack_ms)
 
 
-def _counted(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
+def counts_time(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
+    """Return whether one TTL or expiry time is the expected one, or lower by the slack."""
     both = type(expected) is int and type(seen) is int
     if not both or expected < 0 or seen < 0:
         return bool(expected == seen)

@@ -1,4 +1,4 @@
-"""Commands on strings of Valkey 9: DELIFEQ and MSETEX."""
+"""Commands on strings of Valkey 9 and Redis 8: DELIFEQ, DELEX, INCREX and MSETEX."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from targets.engine.execution import Call, Commands
-from targets.engine.parsing import integer
+from targets.engine.parsing import INT64, NOT_A_FLOAT, integer
 from targets.engine.resp import BadSyntax, Command, Error
-from targets.engine.strings import end_of
+from targets.engine.strings import add_long_double, end_of, parse_long_double
 from targets.engine.table import ONE
 
 COMMANDS: Commands = Commands()
@@ -24,6 +24,65 @@ def _delifeq(call: Call, cmd: Command) -> Any:
     call.remove(cmd[1])
     call.instead((b"DEL", cmd[1]))
     return 1
+
+
+@COMMANDS.command("DELEX", -2, "write fast", ONE)
+def _delex(call: Call, cmd: Command) -> Any:
+    if len(cmd) > 2:
+        if len(cmd) != 4 or cmd[2].upper() not in (b"IFEQ", b"IFNE"):
+            raise BadSyntax  # also for the comparisons of digests, which this engine lacks
+        value = call.peek(cmd[1])
+        if value is not None and type(value) is not bytes:
+            raise Error("ERR Key should be of string type if conditions are specified")
+        if (value == cmd[3]) != (cmd[2].upper() == b"IFEQ"):
+            return 0
+    return int(call.remove(cmd[1]))
+
+
+def _increx_options(words: list[bytes]) -> dict[bytes, bytes]:
+    options: dict[bytes, bytes] = {}
+    while words:
+        word = words.pop(0).upper()
+        if word in (b"SATURATE", b"PERSIST", b"ENX"):
+            options[word] = b""
+        elif word in (b"BYINT", b"BYFLOAT", b"LBOUND", b"UBOUND", *UNITS) and words:
+            options[word] = words.pop(0)
+        else:
+            raise BadSyntax
+    return options
+
+
+@COMMANDS.command("INCREX", -2, "write denyoom fast", ONE)
+def _increx(call: Call, cmd: Command) -> Any:
+    """Increment within bounds, and set a TTL. This engine lacks BYFLOAT with bounds."""
+    key, options = cmd[1], _increx_options(list(cmd[2:]))
+    unit = next((unit for unit in UNITS if unit in options), None)
+    end_ms = None if unit is None else end_of(call, unit, options[unit], "increx")
+    stored = call.look(key, bytes)
+    stored = b"0" if stored is None else stored
+    reply: list[Any]
+    if b"BYFLOAT" in options:
+        if b"LBOUND" in options or b"UBOUND" in options:
+            raise BadSyntax
+        old, by = (parse_long_double(word, NOT_A_FLOAT) for word in (stored, options[b"BYFLOAT"]))
+        value = add_long_double(old, by)
+        reply = [value, add_long_double(by, by * 0)]
+    else:
+        before = integer(stored)
+        wanted = before + integer(options.get(b"BYINT", b"1"))
+        low = integer(options[b"LBOUND"]) if b"LBOUND" in options else -INT64
+        high = integer(options[b"UBOUND"]) if b"UBOUND" in options else INT64 - 1
+        after = max(low, min(wanted, high))
+        if after != wanted and b"SATURATE" not in options:
+            return [before, 0]
+        value, reply = b"%d" % after, [after, after - before]
+    call.put(key, value, keep_ttl=b"PERSIST" not in options)
+    if end_ms is not None and not (b"ENX" in options and key in call.state.expires):
+        if end_ms <= call.time_ms:
+            call.remove(key)
+        else:
+            call.state.expire(key, end_ms)
+    return reply
 
 
 def paired_keys(cmd: Command) -> Sequence[bytes]:

@@ -439,9 +439,10 @@ def sealed(data: bytes) -> bytes:
     return payload + crc64(payload).to_bytes(8, "little")
 
 
-def is_dump(payload: bytes) -> bool:
+def is_dump(payload: bytes, *, any_version: bool = False) -> bool:
     """Return whether a payload of DUMP has a supported version and a valid checksum."""
-    if len(payload) < 10 or int.from_bytes(payload[-10:-8], "little") > READABLE:
+    is_newer = int.from_bytes(payload[-10:-8], "little") > READABLE
+    if len(payload) < 10 or (is_newer and not any_version):
         return False
     return int.from_bytes(payload[-8:], "little") == crc64(payload[:-8])
 

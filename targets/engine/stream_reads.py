@@ -34,7 +34,7 @@ STREAM_GONE = Error("UNBLOCKED the stream key no longer exists")
 NOT_A_TIMEOUT = "ERR timeout is not an integer or out of range"
 
 
-class _Reading(NamedTuple):
+class ReadOptions(NamedTuple):
     """The arguments of XREAD or XREADGROUP. `block_ms`: None without BLOCK; `most`: 0 without
     COUNT; `group`: (name, consumer)."""
 
@@ -55,13 +55,12 @@ def read_keys(cmd: Command) -> Sequence[bytes]:
         if word == b"STREAMS":
             rest = cmd[i + 1 :]
             return rest[: len(rest) // 2] if len(rest) % 2 == 0 else ()
-        if word not in skip:
-            break
-        i += skip[word]
+        i += skip.get(word, 1)  # a newer server may have more options
     return ()
 
 
-def _reading(call: Call, cmd: Command, *, in_group: bool) -> _Reading:
+def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
+    """Parse the arguments of XREAD or XREADGROUP; raises `Error`."""
     block_ms, most, group, acknowledge = None, 0, None, True
     i = 1
     while i < len(cmd):
@@ -105,7 +104,7 @@ def _reading(call: Call, cmd: Command, *, in_group: bool) -> _Reading:
     if in_group and group is None:
         raise Error("ERR Missing GROUP option for XREADGROUP")
     half = len(rest) // 2
-    return _Reading(block_ms, most, group, acknowledge, rest[:half], rest[half:])
+    return ReadOptions(block_ms, most, group, acknowledge, rest[:half], rest[half:])
 
 
 def _only(option: str) -> str:
@@ -114,7 +113,7 @@ def _only(option: str) -> str:
 
 @COMMANDS.command("XREAD", -4, "readonly blocking", movable=read_keys)
 def _xread(call: Call, cmd: Command) -> Any:
-    o = _reading(call, cmd, in_group=False)
+    o = read_options(call, cmd, in_group=False)
     starts = []
     for key, word in zip(o.keys, o.ids, strict=True):
         stream = call.awaited(key, Stream)
@@ -154,7 +153,7 @@ def _before_the_last(call: Call, stream: Stream | None) -> StreamId:
     return before(stream.top_id) or FIRST_ID
 
 
-def _wait(call: Call, o: _Reading, ids: Sequence[bytes], cmd: Command) -> Any:
+def _wait(call: Call, o: ReadOptions, ids: Sequence[bytes], cmd: Command) -> Any:
     if o.block_ms is None or not call.context.may_block:
         return NIL_ARRAY
     head = cmd[: len(cmd) - len(o.keys) - len(o.ids)]
@@ -166,7 +165,7 @@ def _wait(call: Call, o: _Reading, ids: Sequence[bytes], cmd: Command) -> Any:
 
 @COMMANDS.command("XREADGROUP", -7, "write blocking", movable=read_keys)
 def _xreadgroup(call: Call, cmd: Command) -> Any:
-    o = _reading(call, cmd, in_group=True)
+    o = read_options(call, cmd, in_group=True)
     assert o.group is not None
     name, consumer = o.group
     starts: list[StreamId | None] = []  # None: entries new to the group
@@ -220,7 +219,7 @@ def _xreadgroup(call: Call, cmd: Command) -> Any:
 
 
 def _deliver(
-    call: Call, key: bytes, stream: Stream, o: _Reading
+    call: Call, key: bytes, stream: Stream, o: ReadOptions
 ) -> tuple[list[Any], list[Command]]:
     """Deliver entries that are new to the group; return (entries, effects)."""
     assert o.group is not None
@@ -241,7 +240,7 @@ def _deliver(
 
 
 def _again(
-    call: Call, key: bytes, stream: Stream, o: _Reading, start: StreamId
+    call: Call, key: bytes, stream: Stream, o: ReadOptions, start: StreamId
 ) -> tuple[list[Any], list[Command]]:
     """Deliver a consumer's pending entries once more; return (entries, effects). Redis does not
     propagate repeated deliveries; here they are effects, so that a new primary counts them."""
@@ -261,6 +260,7 @@ def _again(
             found.append(entry(entry_id, fields))
             pending.time_ms = call.time_ms
             pending.count = min(pending.count + 1, COUNT_MAX)
+            pending.count_varies = True
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
         if len(found) == o.most:
             break

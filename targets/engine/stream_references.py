@@ -1,4 +1,4 @@
-"""References of consumer groups to entries, and XDELEX and XACKDEL, of Redis 8.2.
+"""References of consumer groups to entries, and XDELEX, XACKDEL and XNACK of Redis 8.
 
 An entry is referenced by a group in which it is pending, and by one that has not read as far.
 """
@@ -13,7 +13,7 @@ from targets.engine.parsing import integer
 from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.streams import remove, stream_id
 from targets.engine.table import ONE
-from targets.engine.values import Group, Stream, StreamId
+from targets.engine.values import COUNT_MAX, Group, Pending, Stream, StreamId
 
 COMMANDS: Commands = Commands()
 
@@ -103,3 +103,34 @@ def _xackdel(call: Call, cmd: Command) -> Any:
     if any(reply != ABSENT for reply in replies):
         call.touch(cmd[1])
     return replies
+
+
+@COMMANDS.command("XNACK", -7, "write fast", ONE)
+def _xnack(call: Call, cmd: Command) -> Any:
+    """Release pending entries, which then belong to no consumer."""
+    stream = call.look(cmd[1], Stream)
+    group: Group | None = None if stream is None else stream.groups.get(cmd[2])
+    if group is None:
+        raise Error("NOGROUP No such key or consumer group")
+    mode = cmd[3].upper()
+    if mode not in (b"SILENT", b"FAIL", b"FATAL") or cmd[4].upper() != b"IDS":
+        raise BadSyntax
+    end = 6 + integer(cmd[5])
+    ids, words = [stream_id(word) for word in cmd[6:end]], [word.upper() for word in cmd[end:]]
+    force = b"FORCE" in words
+    words = [word for word in words if word != b"FORCE"]
+    if words and (len(words) != 2 or words[0] != b"RETRYCOUNT"):
+        raise BadSyntax
+    count = integer(words[1]) if words else COUNT_MAX if mode == b"FATAL" else None
+    released = 0
+    for entry_id in ids:
+        if force and entry_id in stream.entries:
+            group.pending.setdefault(entry_id, Pending(b"", 0, 0))
+        if (pending := group.pending.get(entry_id)) is None:
+            continue
+        pending.consumer, pending.time_ms = b"", 0
+        pending.count = max(0, pending.count - (mode == b"SILENT")) if count is None else count
+        released += 1
+    if released:
+        call.touch(cmd[1])
+    return released

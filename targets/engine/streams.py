@@ -21,6 +21,7 @@ from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
+from targets.engine.state import State
 from targets.engine.table import ONE, wrong_number
 from targets.engine.values import COUNT_MAX, FIRST_ID, LAST_ID, Block, Stream, StreamId
 
@@ -29,6 +30,7 @@ COMMANDS: Commands = Commands()
 BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
 TRIMMED_AT_ONCE = 100  # blocks
+_IDEMPOTENT = {b"IDMP": 2, b"IDMPAUTO": 1}  # options of XADD, with their numbers of arguments
 
 # --- ids
 
@@ -180,9 +182,10 @@ def remove(stream: Stream, entry_id: StreamId) -> bool:
 # --- trimming
 
 
-class _Adding(NamedTuple):
+class AddOptions(NamedTuple):
     """The options of XADD or XTRIM. `at`: index of the id; `bound_at`: index of the bound.
-    `policy`: what becomes of references to trimmed entries, None without such a word."""
+    `policy`: what becomes of references to trimmed entries, None without such a word.
+    `idempotent`: a server may discard the entry as a duplicate; this engine never does."""
 
     strategy: bytes | None
     approximate: bool
@@ -194,11 +197,13 @@ class _Adding(NamedTuple):
     id: _Id | None
     bound_at: int
     policy: bytes | None = None
+    idempotent: bool = False
 
 
-def _options(call: Call, cmd: Command, *, adding: bool) -> _Adding:
+def add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions:
+    """Parse the options of XADD, or of XTRIM; raises `Error`."""
     strategy: bytes | None = None
-    approximate, create, limit = False, True, None
+    approximate, create, limit, idempotent = False, True, None, False
     most, least, bound_at, given = 0, FIRST_ID, 0, None
     policy: bytes | None = None
     i = 2
@@ -230,9 +235,12 @@ def _options(call: Call, cmd: Command, *, adding: bool) -> _Adding:
         elif (
             word in (b"KEEPREF", b"DELREF", b"ACKED")
             and policy is None
-            and (call.version.since((8, 2)))
+            and state.version.since((8, 2))
         ):
             policy = word
+        elif adding and word in _IDEMPOTENT and state.version.since((8, 6)):
+            idempotent = True
+            i += _IDEMPOTENT[word]
         elif adding:
             given = _parsed(cmd[i], 0, strict=True, auto=True)
             break
@@ -247,12 +255,14 @@ def _options(call: Call, cmd: Command, *, adding: bool) -> _Adding:
         raise BadSyntax("ERR syntax error, XTRIM must be called with a trimming strategy")
     if limit is not None and not approximate:
         raise BadSyntax("ERR syntax error, LIMIT cannot be used without the special ~ option")
-    usual = TRIMMED_AT_ONCE * (call.state.encodings.stream_node_max_entries or 100)
+    usual = TRIMMED_AT_ONCE * (state.encodings.stream_node_max_entries or 100)
     limit = (usual if limit is None else limit) if approximate else 0
-    return _Adding(strategy, approximate, most, least, limit, create, i, given, bound_at, policy)
+    return AddOptions(
+        strategy, approximate, most, least, limit, create, i, given, bound_at, policy, idempotent
+    )
 
 
-def _trim(stream: Stream, o: _Adding) -> int:
+def _trim(stream: Stream, o: AddOptions) -> int:
     """Remove whole blocks and then, if the bound is exact, entries; return the number removed."""
     if o.policy in (b"DELREF", b"ACKED") and stream.groups:
         return _trim_with_references(stream, o)
@@ -283,7 +293,7 @@ def _trim(stream: Stream, o: _Adding) -> int:
     return removed
 
 
-def _trim_with_references(stream: Stream, o: _Adding) -> int:
+def _trim_with_references(stream: Stream, o: AddOptions) -> int:
     """Remove entries together with the references of groups to them (DELREF), or only those that
     no group refers to (ACKED); return the number removed."""
     removed = 0
@@ -304,7 +314,7 @@ def _trim_with_references(stream: Stream, o: _Adding) -> int:
     return removed
 
 
-def _exactly(cmd: Command, o: _Adding, stream: Stream) -> list[bytes]:
+def _exactly(cmd: Command, o: AddOptions, stream: Stream) -> list[bytes]:
     """Return the command with the exact bound that results in place of the approximate one."""
     words = list(cmd)
     first = stream.first_id if len(stream) else LAST_ID
@@ -322,7 +332,7 @@ def _exactly(cmd: Command, o: _Adding, stream: Stream) -> list[bytes]:
 
 @COMMANDS.command("XADD", -5, "write denyoom fast", ONE)
 def _xadd(call: Call, cmd: Command) -> Any:
-    o = _options(call, cmd, adding=True)
+    o = add_options(call.state, cmd, adding=True)
     fields = cmd[o.at + 1 :]
     if len(fields) < 2 or len(fields) % 2:
         raise wrong_number("xadd")
@@ -367,7 +377,7 @@ def _next_id(stream: Stream, given: _Id | None, time_ms: int) -> StreamId:
 
 @COMMANDS.command("XTRIM", -4, "write", ONE)
 def _xtrim(call: Call, cmd: Command) -> Any:
-    o = _options(call, cmd, adding=False)
+    o = add_options(call.state, cmd, adding=False)
     stream = call.look(cmd[1], Stream)
     if stream is None:
         return 0

@@ -24,6 +24,8 @@ COMMANDS: Commands = Commands()
 NUMBER_BYTES_MAX = 4000
 STRING_BYTES_MAX = 512 * 1024 * 1024
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
+# Options of SET that compare the old value, with the first Redis and Valkey that have them.
+_COMPARISONS = {b"IFEQ": ((8, 4), (8, 1)), b"IFNE": ((8, 4), None)}
 
 
 @COMMANDS.command("GET", 2, "readonly fast", ONE)
@@ -43,7 +45,7 @@ def _mget(call: Call, cmd: Command) -> Any:
 
 
 class SetOptions(NamedTuple):
-    """The options of SET. `equals`: the value that the key must have (IFEQ of Valkey). `end_ms`:
+    """The options of SET. `equals`: the value that IFEQ or IFNE compares with. `end_ms`:
     when the key expires, in milliseconds since 1970."""
 
     condition: bytes | None
@@ -62,14 +64,8 @@ def _set_options(call: Call, words: list[bytes]) -> SetOptions:
         word = words.pop(0).upper()
         if word in (b"NX", b"XX") and condition in (None, word) and equals is None:
             condition = word
-        elif (
-            word == b"IFEQ"
-            and words
-            and condition is None
-            and equals is None
-            and (call.version.since(valkey=(8, 1)))
-        ):
-            equals = words.pop(0)
+        elif words and condition is None and call.version.since(*_COMPARISONS.get(word, ())):
+            condition, equals = word, words.pop(0)
         elif word == b"GET":
             get = True
         elif word == b"KEEPTTL" and expire is None:
@@ -108,7 +104,7 @@ def _set(call: Call, cmd: Command) -> Any:
     exists = call.peek(key) is not None
     if (options.condition == b"NX" and exists) or (options.condition == b"XX" and not exists):
         return before if options.get else None
-    if options.equals is not None and before != options.equals:
+    if options.equals is not None and (before == options.equals) != (options.condition == b"IFEQ"):
         return before if options.get else None
     call.put(key, value, keep_ttl=options.keep_ttl)
     if options.equals is not None:

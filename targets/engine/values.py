@@ -14,9 +14,11 @@ List = deque[bytes]
 
 class Hash(dict[bytes, bytes]):
     """Fields and values in insertion order. `scanned`: the names of a scan, see `scanning`. `ends`:
-    when fields with a time to live expire, in milliseconds since 1970."""
+    when fields with a time to live expire, in milliseconds since 1970. `lapsed` (models only):
+    fields have expired, which a server may count until it reclaims them."""
 
     scanned: list[bytes] | None = None
+    lapsed = False
 
     @property
     def ends(self) -> dict[bytes, int]:
@@ -84,14 +86,16 @@ ENTRIES_READ_UNKNOWN: Final = -1  # the number of entries that a group has read 
 
 
 class Pending:
-    """A delivered entry that is not acknowledged. `count`: how often it was delivered."""
+    """A delivered entry that is not acknowledged. `count`: how often it was delivered.
+    `count_varies`: nodes may disagree on the count, as Redis does not replicate redeliveries."""
 
-    __slots__ = ("consumer", "count", "time_ms")
+    __slots__ = ("consumer", "count", "count_varies", "time_ms")
 
-    def __init__(self, consumer: bytes, time_ms: int, count: int) -> None:
+    def __init__(self, consumer: bytes, time_ms: int, count: int, varies: bool = False) -> None:
         self.consumer = consumer
         self.time_ms = time_ms
         self.count = count
+        self.count_varies = varies
 
 
 class Group:
@@ -122,7 +126,10 @@ class Block:
 
 
 class Stream:
-    """Entries by id, each a flat tuple of fields and values. `added`: how many were ever added."""
+    """Entries by id, each a flat tuple of fields and values. `added`: how many were ever added.
+
+    Only models set `unseen` and `trimmable`, see `model_uncertain_streams`.
+    """
 
     def __init__(self) -> None:
         self.entries: SortedDict[StreamId, tuple[bytes, ...]] = SortedDict()
@@ -131,6 +138,8 @@ class Stream:
         self.max_deleted = FIRST_ID
         self.added = 0
         self.groups: SortedDict[bytes, Group] = SortedDict()
+        self.unseen: set[StreamId] = set()
+        self.trimmable = FIRST_ID
 
     def __len__(self) -> int:
         return len(self.entries)

@@ -1,0 +1,244 @@
+"""The model of an application beside live servers: it accepts every correct reply, also when other
+replies are missing, and the final read contradicts a lost write."""
+
+from __future__ import annotations
+
+import random
+import re
+import time
+
+import pytest
+
+from harness.application.recording.resp import reply_of, shaped
+from harness.history.columns import freeze
+from targets.engine.frozen import Frozen, copied
+from targets.engine.model_recorded import RecordedCommands
+from tests.support.exploration import seeds
+from tests.support.live import Redis, redis_server
+
+# Alternatives are {a|b}. ID is an id that the server has returned, N a small number.
+STREAMS = [
+    *["XADD k * f N"] * 4,
+    "XADD k {|NOMKSTREAM} {|KEEPREF} {MAXLEN ~ N|MAXLEN 9|MINID ~ ID} * f N",
+    # Not with ~: Redis 8.8.0 replicates "DELREF MINID ~" with a wrong bound.
+    "XADD k {|DELREF|ACKED} MAXLEN 9 * f N",
+    "XADD k {MAXLEN ~ N|MINID ID|IDMP p N|IDMPAUTO p|MAXLEN ~ N LIMIT 3} * f N",
+    "XADD k {ID|1-*} f N",
+    "XTRIM k {MAXLEN ~ N|MINID ~ ID|{MAXLEN N|MINID ID} {||ACKED|DELREF}}",
+    "{XLEN k|XINFO STREAM k|XINFO STREAM k FULL|XINFO GROUPS k|XINFO CONSUMERS k g}",
+    "XRANGE k {-|ID|(ID} {+|+|ID} {|COUNT N}",
+    "XREVRANGE k {+|+|ID|(ID} {-|ID} {|COUNT N}",
+    "XREAD {|COUNT N} STREAMS k {0|ID|+}",
+    "XGROUP {CREATE k {g|h} {0|$|ID} MKSTREAM|SETID k g {0|$|ID}|DESTROY k h}",
+    "XGROUP {CREATECONSUMER|DELCONSUMER} k g {a|b|c}",
+    *["XREADGROUP GROUP {g|g|h} {a|b} COUNT N {|||NOACK} STREAMS k {>|>|>|0|ID}"] * 2,
+    "{XACK k g ID ID|XACK k g ID|XDEL k ID|XDEL k ID ID}",
+    "XCLAIM k g {a|b} {0|1|3} ID ID {|IDLE 50|RETRYCOUNT N|FORCE|JUSTID|LASTID ID}",
+    "XAUTOCLAIM k g {a|b} {0|1|3} {0|ID} {|COUNT N} {|JUSTID}",
+    "XPENDING k g {|- + 99|- + N a|ID + N|IDLE 1 - + 9}",
+    "{XDELEX k|XACKDEL k g} {|DELREF|ACKED} IDS 1 ID",
+    "XNACK k g {SILENT|FAIL|FATAL} IDS 1 ID {||FORCE|RETRYCOUNT N}",
+    "XSETID k ID",
+]
+EXPIRY = [
+    "HSET k {a|b|c} N {a|b|c} N",
+    "{HPEXPIRE k {N|20|9000}|HEXPIRE k {0|9|10}} {|NX|XX|GT|LT} FIELDS {1 a|1 c|2 a b}",
+    "{HPTTL|HTTL|HPEXPIRETIME|HEXPIRETIME|HPERSIST|HGETDEL} k FIELDS {1 a|2 b c}",
+    "HSETEX k {|FNX|FXX} {|PX N|EX 9|KEEPTTL} FIELDS 1 {a|b} N",
+    "HGETEX k {|PX N|EX 9|PERSIST} FIELDS 1 {a|b}",
+    "{HGETALL k|HLEN k|HKEYS k|HGET k a|HDEL k {a|b}|HINCRBY k a 1|HSETNX k b 1|EXISTS k|TYPE k}",
+    "{PEXPIRE {k|o} {9000|9001}|EXPIRE {k|o} {9|20}} {|NX|XX|GT|LT|XX GT}",
+    "{PTTL|TTL|PEXPIRETIME|PERSIST} {k|o}",
+    "{SET o N {|EX 9|KEEPTTL|NX|IFEQ N|IFNE N|IFEQ N GET}|GETEX o {PERSIST|EX 9}|GET o|DEL k}",
+    "INCREX o {|BYINT N|BYINT -3|BYFLOAT 0.1} {|UBOUND N|LBOUND N} {|SATURATE} "
+    "{|EX 9|EX 20 ENX|PERSIST}",
+    "{DELEX o {|IFEQ N|IFNE N}|MSETEX 1 o N {|NX|XX} {|EX 9|KEEPTTL}}",
+]
+OTHERS = [
+    "ZADD k {0|0|0|N} {a|b|c|d}",
+    "{ZRANGEBYLEX k [b +|ZREMRANGEBYLEX k [c [d|ZRANGESTORE o k - (c BYLEX|ZRANGE {k|o} 0 -1}",
+    "{SORT k ALPHA {|DESC|LIMIT 0 2} STORE l|SORT k BY w* {|STORE l}|LRANGE l 0 -1}",
+    "{ZUNIONSTORE o 2 k k AGGREGATE {MAX|COUNT}|COPY k o REPLACE|DEL {k|o|b|s}}",
+    "{BITFIELD b OVERFLOW FAIL INCRBY u2 {0|8|16} N|GET b}",
+    "{PFADD p N N|PFADD q N|PFCOUNT {p|p q}|PFMERGE p q|GET p}",
+    "{SADD s N N|SPOP s {|N}|SMEMBERS s|SRANDMEMBER s}",
+]
+
+STREAM = [
+    "XADD k 1-1 f v", "XADD k 2-1 f v", "XADD k 3-1 f v", "XADD k 4-1 f v", "XGROUP CREATE k g 0",
+    "XREADGROUP GROUP g a COUNT 2 STREAMS k >",
+]  # fmt: skip
+LOST = [
+    *[(STREAM, write) for write in (
+        "XACK k g 1-1", "XCLAIM k g b 0 1-1", "XCLAIM k g a 0 1-1", "XAUTOCLAIM k g b 0 0",
+        "XGROUP CREATE k h 0", "XGROUP SETID k g $", "XGROUP DESTROY k g", "XSETID k 9-1",
+        "XGROUP CREATECONSUMER k g b", "XGROUP DELCONSUMER k g a", "XTRIM k MAXLEN 3",
+        "XREADGROUP GROUP g a STREAMS k >", "XREADGROUP GROUP g a NOACK STREAMS k >",
+        "XTRIM k MAXLEN ~ 1", "XADD k MAXLEN ~ 1 * f v", "XNACK k g FAIL IDS 1 1-1",
+        "XACKDEL k g IDS 1 1-1",
+    )],
+    *[(["SET k 1 EX 100"], write) for write in (
+        "EXPIRE k 200", "EXPIRE k 200 GT", "EXPIRE k 50 LT", "PERSIST k", "GETEX k PERSIST",
+        "INCREX k", "DELEX k IFEQ 1", "SET k 2 IFEQ 1", "BITFIELD k OVERFLOW FAIL INCRBY u8 0 1",
+    )],
+    *[(["HSET k a 1 b 2", "HEXPIRE k 100 FIELDS 1 a"], write) for write in (
+        "HEXPIRE k 110 GT FIELDS 1 a", "HPERSIST k FIELDS 1 a", "HGETEX k EX 9 FIELDS 1 b",
+        "HSETEX k EX 9 FIELDS 1 b 2",
+    )],
+    (["ZADD k 0 a 0 b"], "ZREMRANGEBYLEX k [b +"),
+    (["RPUSH o b a"], "SORT o ALPHA STORE k"),
+]  # fmt: skip
+FINAL_READ = [
+    "TYPE k", "GET k", "HGETALL k", "LRANGE k 0 -1", "ZRANGE k 0 -1", "XRANGE k - +", "PTTL k",
+    "HPTTL k FIELDS 2 a b", "XINFO STREAM k", "XINFO GROUPS k", "XPENDING k g - + 99",
+    "XINFO CONSUMERS k g",
+]  # fmt: skip
+
+
+@pytest.fixture(scope="module", params=["redis-7.0", "valkey-9.1"])
+def server(request, tmp_path_factory):
+    """Yield a primary, its name and version, and its replica."""
+
+    def start(*options):
+        options += ("--stream-node-max-entries", "2", "--repl-diskless-sync-delay", "0")
+        return redis_server(tmp_path_factory.mktemp("redis"), *options, version=request.param)
+
+    with start() as port, start("--replicaof", "127.0.0.1", str(port)) as other:
+        redis, replica = Redis(port), Redis(other)
+        info = redis.call("INFO", "server").decode()
+        name = re.search(r"valkey_version:\S+", info) or re.search(r"redis_version:\S+", info)
+        yield redis, name[0], replica
+        redis.close()
+        replica.close()
+
+
+class Recording:
+    """An empty server, and the model of the commands that were sent to it."""
+
+    def __init__(self, server):
+        self.redis, name, self.replica = server
+        self.redis.call("FLUSHALL")
+        self.model = RecordedCommands.of(name)
+        self.keyspace = self.model.keyspace()
+        self.log = []
+        self.ids = ["1-1"]
+
+    def send(self, command, *, answered=True):
+        """Return whether the model accepts the reply."""
+        words = tuple(command.split()) if isinstance(command, str) else command
+        called = int(time.time() * 1000)
+        data = self.redis.call(*words)
+        returned = int(time.time() * 1000) + 1
+        if data.startswith(b"-ERR"):
+            return True
+        self.ids += re.findall(r"\d+-\d+", data.decode("latin-1"))[-3:]
+        seen = freeze(
+            self.model.reply_to("write", words, shaped(words[0].encode(), reply_of(data)))
+        )
+        self.log.append(f"{' '.join(words)} -> {seen}{'' if answered else ' (not seen)'}")
+        value = words, seen if answered else None, called, returned
+        return self.keyspace.execute("write", value, answered)
+
+    def generate(self, template, rng):
+        while "{" in template:
+            template = re.sub(r"\{([^{}]*)\}", lambda m: rng.choice(m[1].split("|")), template)
+        template = re.sub(r"\bID\b", lambda _: rng.choice(self.ids[-12:]), template)
+        return re.sub(r"\bN\b", lambda _: str(rng.randint(1, 6)), template)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("templates", [STREAMS, EXPIRY, OTHERS], ids=["streams", "ttl", "others"])
+def test_correct_replies_are_accepted(server, templates):
+    for seed in seeds(12, 300):
+        rng, both = random.Random(seed), Recording(server)
+        unanswered = rng.choice([0, 0.1, 0.4])
+        both.send("XGROUP CREATE k g 0 MKSTREAM" if templates is STREAMS else "DEL k")
+        for _ in range(80):
+            command = both.generate(rng.choice(templates), rng)
+            writes, _ = both.model.use_of(command.encode().split()) or (True, ())
+            held = {} if writes else dict(both.keyspace.state.values)
+            before = {key: Frozen(copied(value)) for key, value in held.items()}
+            right = both.send(command, answered=rng.random() >= unanswered)
+            assert right, "\n".join([f"seed {seed}", *both.log])
+            if templates is STREAMS:  # the search shares values between states during a read
+                assert before == {key: Frozen(value) for key, value in held.items()}, command
+            for key in list(both.keyspace.unknown):
+                assert both.send(f"DEL {key.decode()}")
+        if templates is not EXPIRY:  # replicas disagree on fields that expire within their lag
+            assert both.redis.call("WAIT", "1", "9000") == b":1\r\n"
+            both.redis = both.replica  # which lacks what a failover may forget
+        assert all(map(both.send, FINAL_READ)), "\n".join([f"seed {seed}", *both.log])
+
+
+@pytest.mark.real
+def test_the_final_read_contradicts_a_lost_write(server):
+    checked = 0
+    for setup, write in LOST:
+        both = Recording(server)
+        assert all(map(both.send, setup))
+        before, logged = both.keyspace.copy(b"k"), len(both.log)
+        both.redis.call("COPY", "k", "saved")
+        assert both.send(write)
+        if len(both.log) == logged:  # this version lacks the command
+            continue
+        assert all(map(both.send, FINAL_READ)), both.log
+        assert both.model.differences(before, both.keyspace.copy(b"k")), write
+        both.redis.call("DEL", "k")
+        both.redis.call("COPY", "saved", "k")
+        assert not all(map(both.send, FINAL_READ)), write
+        checked += 1
+    assert checked > len(LOST) * 0.7
+
+
+@pytest.mark.real
+def test_restore_is_followed(server):
+    both = Recording(server)
+    both.send("RPUSH o a b")
+    payload = reply_of(both.redis.call("DUMP", "o"))
+    words = "RESTORE", "k", "0", (payload.decode("latin-1"),)
+    assert both.keyspace.execute("write", (words, "OK", 0, 1), True)
+    assert list(both.keyspace.state.values[b"k"]) == [b"a", b"b"]
+
+
+def run(keyspace, command, seen=None, *, known=True):
+    return keyspace.execute("write", (tuple(command.split()), seen, 1000, 1001), known)
+
+
+@pytest.mark.parametrize("ids", [("1-1", "7-0", "9-1"), ("1-1", "1-2", "9-1")])
+def test_an_unanswered_xadd_leaves_the_other_entries_known(ids):
+    keyspace = RecordedCommands().keyspace()
+    assert run(keyspace, "XADD k * n 0", "1-1")
+    assert run(keyspace, "XADD k * n 1", known=False)
+    assert run(keyspace, "XADD k * n 2", "9-1")
+    entries = tuple((each, ("n", str(n))) for n, each in enumerate(ids))
+    for wrong in (entries[1:], entries[:2], (entries[0], ("9-2", ("n", "1")), entries[2])):
+        assert not run(keyspace, "XRANGE k - +", wrong)
+    assert run(keyspace, "XRANGE k - +", entries)
+    assert run(keyspace, f"XDEL k {ids[1]}", 1)
+    assert not keyspace.unknown
+
+
+def test_approximate_trimming_removes_only_a_prefix_beyond_the_limit():
+    keyspace = RecordedCommands().keyspace()
+    for n in range(1, 6):
+        assert run(keyspace, f"XADD k MAXLEN ~ 3 * n {n}", f"{n}-0")
+    entries = tuple((f"{n}-0", ("n", str(n))) for n in range(1, 6))
+    for wrong in (entries[3:], entries[:4], entries[:1] + entries[2:]):
+        assert not run(keyspace, "XRANGE k - +", wrong)
+    assert run(keyspace, "XRANGE k - +", entries[1:])
+    assert not run(keyspace, "XLEN k", 5)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["XADD k NEW * f v", "XTRIM k MAXLEN 0 NEW", "EXPIRE k 5 NEW", "XCLAIM k g a 0 1-1 NEW",
+     "XGROUP CREATE k h 0 NEW", "XGROUP NEW k g", "XREADGROUP GROUP g a NEW 1 STREAMS k >",
+     "SET k v NEW", "PERSIST k NEW", "XACK k g NEW 1-1"],
+)  # fmt: skip
+@pytest.mark.parametrize("known", [True, False])
+def test_an_unknown_option_makes_the_key_unknown(command, known):
+    keyspace = RecordedCommands().keyspace()
+    for each in STREAM:
+        run(keyspace, each, known=False)
+    assert run(keyspace, command, () if known else None, known=known)
+    assert b"k" in keyspace.unknown
