@@ -419,8 +419,8 @@ class Keyspace:
                 self._break(unknown)
             return self.check(sent._replace(known=False))
         made = _made_by(name, sent.command, seen) if sent.known else None
-        if name == "HGETALL" and made and self._fields_expire:
-            return True  # nobody has seen until when its fields stay
+        if name == "HGETALL" and self._fields_expire:
+            return True  # it shows neither the fields' TTLs nor whether expired fields remain
         if made is None:
             if sent.entry.write and not is_error(seen):
                 self.forget(destinations(name, keys), self._reason(keys))

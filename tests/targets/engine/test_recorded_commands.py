@@ -112,6 +112,10 @@ def server(request, tmp_path_factory):
         replica.close()
 
 
+def now_ms():
+    return int(time.time() * 1000)  # noqa: TID251 - the clock of the live server
+
+
 class Recording:
     """An empty server, and the model of the commands that were sent to it."""
 
@@ -126,9 +130,9 @@ class Recording:
     def send(self, command, *, answered=True):
         """Return whether the model accepts the reply."""
         words = tuple(command.split()) if isinstance(command, str) else command
-        called = int(time.time() * 1000)
+        called = now_ms()
         data = self.redis.call(*words)
-        returned = int(time.time() * 1000) + 1
+        returned = now_ms() + 1
         if data.startswith(b"-ERR"):
             return True
         self.ids += re.findall(r"\d+-\d+", data.decode("latin-1"))[-3:]
