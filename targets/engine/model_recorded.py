@@ -23,6 +23,7 @@ from targets.engine.model_keyspace import (
     FLUSHES,
     NEVER_MS,
     OTHER,
+    SCRIPTS,
     WATCH,
     Copy,
     Keyspace,
@@ -31,7 +32,6 @@ from targets.engine.model_keyspace import (
 )
 from targets.engine.model_parts import Differences, differences
 from targets.engine.model_replies import reply_of
-from targets.engine.model_script_calls import SCRIPTS
 from targets.engine.model_scripts import FirstCommand
 from targets.engine.model_values import Given, given, shown
 from targets.engine.model_waits import alone, served
