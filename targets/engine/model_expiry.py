@@ -7,19 +7,16 @@ call and its reply. Where a condition such as GT may go either way, the reply de
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from targets.engine.frozen import Deadline
 from targets.engine.hashes import forget
+from targets.engine.model_protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.model_replies import COUNTING, counts_time, is_error
 from targets.engine.parsing import integer
 from targets.engine.resp import Error
 from targets.engine.values import Hash, Value
 
-if TYPE_CHECKING:
-    from targets.engine.model_keyspace import Keyspace, Sent
-
-NEVER_MS: Final = 1 << 50  # after any time of a run; as a latest expiry time: there may be no TTL
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})
 _SETTING: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
 # Commands whose effect on a field is the same whether or not the field has expired.

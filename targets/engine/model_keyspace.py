@@ -14,10 +14,9 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from targets.engine import model_expiry
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, Frozen, copied
@@ -30,6 +29,7 @@ from targets.engine.model_choices import (
 )
 from targets.engine.model_expiry import EXPIRY_RULES, has_due_fields, run_with_due_fields
 from targets.engine.model_listings import LISTINGS, differences
+from targets.engine.model_protocol import NEVER_MS, Sent
 from targets.engine.model_replies import COUNTING, SEARCHES, agrees, capitals, is_error, reply_of
 from targets.engine.model_scripts import Script
 from targets.engine.model_streams import STREAM_RULES
@@ -37,12 +37,11 @@ from targets.engine.model_uncertain_streams import is_uncertain
 from targets.engine.protocol import Context
 from targets.engine.resp import Error, to_resp2
 from targets.engine.state import State
-from targets.engine.table import CommandSpec, find
+from targets.engine.table import find
 from targets.engine.values import Hash, Set, Value
 from targets.engine.version import Version
 from targets.engine.words import bytes_of
 
-NEVER_MS: Final = model_expiry.NEVER_MS
 OTHER: Final = "other"  # the operation of a command that this engine can't follow
 WATCH: Final = "WATCH"
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
@@ -76,23 +75,6 @@ class Copy(NamedTuple):
     value: Value | None
     end: int | None
     unknown: bool
-
-
-class Sent(NamedTuple):
-    """A command with its reply. `called`, `returned`: the times between which it was executed."""
-
-    entry: CommandSpec[Any]
-    command: tuple[bytes, ...]
-    words: Any
-    keys: Sequence[bytes]
-    seen: Any
-    known: bool
-    called: int
-    returned: int | None
-
-    @property
-    def lasted(self) -> int:
-        return NEVER_MS if self.returned is None else self.returned - self.called
 
 
 class Keyspace:

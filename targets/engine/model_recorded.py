@@ -21,7 +21,6 @@ from targets.engine.model import AnyOf, any_of
 from targets.engine.model_direct import Direct
 from targets.engine.model_keyspace import (
     FLUSHES,
-    NEVER_MS,
     OTHER,
     SCRIPTS,
     WATCH,
@@ -31,6 +30,7 @@ from targets.engine.model_keyspace import (
     encoded,
 )
 from targets.engine.model_parts import Differences, differences
+from targets.engine.model_protocol import NEVER_MS
 from targets.engine.model_replies import reply_of
 from targets.engine.model_scripts import FirstCommand
 from targets.engine.model_values import Given, given, shown

@@ -11,10 +11,11 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
 from targets.engine.frozen import copied
+from targets.engine.model_protocol import Keyspace, Sent
 from targets.engine.model_replies import is_error
 from targets.engine.model_uncertain_streams import (
     DURABLE,
@@ -43,9 +44,6 @@ from targets.engine.streams import (
 )
 from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
 from targets.engine.words import shortened
-
-if TYPE_CHECKING:
-    from targets.engine.model_keyspace import Keyspace, Sent
 
 Rule = Callable[["Keyspace", "Sent"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")

@@ -1,0 +1,59 @@
+"""What the rules for single commands (`model_expiry`, `model_streams`) need of a keyspace."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, Protocol
+
+from targets.engine.state import State
+from targets.engine.table import CommandSpec
+
+NEVER_MS: Final = 1 << 50  # after any time of a run; as a latest expiry time: there may be no TTL
+
+
+class Sent(NamedTuple):
+    """A command with its reply. `called`, `returned`: the times between which it was executed."""
+
+    entry: CommandSpec[Any]
+    command: tuple[bytes, ...]
+    words: Any
+    keys: Sequence[bytes]
+    seen: Any
+    known: bool
+    called: int
+    returned: int | None
+
+    @property
+    def lasted(self) -> int:
+        return NEVER_MS if self.returned is None else self.returned - self.called
+
+
+class Keyspace(Protocol):
+    """See `model_keyspace.Keyspace`."""
+
+    state: State
+    unknown: set[bytes]
+    written: set[bytes]
+    slack_ms: int
+
+    @property
+    def commands(self) -> Mapping[bytes, CommandSpec[Any]]: ...
+
+    def follow(self, sent: Sent) -> bool: ...
+
+    def skip(self, sent: Sent) -> bool: ...
+
+    def check(
+        self,
+        sent: Sent,
+        matches: Callable[[Any, Any], bool] | None = None,
+        *,
+        time_ms: int | None = None,
+        may_change_nothing: bool = False,
+    ) -> bool: ...
+
+    def shown(self, words: Any, reply: Any) -> Any: ...
+
+    def forget(self, keys: Iterable[bytes], why: str = "") -> None: ...
+
+    def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None: ...
