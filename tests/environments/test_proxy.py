@@ -360,7 +360,7 @@ def test_a_recording_ends_when_it_is_too_much_and_the_traffic_goes_on(
         assert (await proxy.heard()).commands == 50
         with pytest.raises(
             EnvironmentFailed,
-            match="the traffic exceeded the recording limit of 4,000,000 commands or 8 GiB",
+            match="the traffic exceeded the recording limit of 50,000,000 commands or 8 GiB",
         ):
             await proxy.end_recording()
         writer.close()
