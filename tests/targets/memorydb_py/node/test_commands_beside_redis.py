@@ -19,7 +19,7 @@ from tests.targets.memorydb_py.shards import Shards
 # CLIENT SETINFO was added in Redis 7.2; Redis' table has no subcommands of DEBUG.
 NOT_OF_REDIS = {
     b"CLIENT|SETINFO", b"DEBUG", b"DEBUG|DIGEST", b"DEBUG|HELP", b"CLUSTER|MIGRATESLOTS",
-    b"CLUSTER|GETSLOTMIGRATIONS", b"CLUSTER|CANCELSLOTMIGRATIONS",
+    b"CLUSTER|GETSLOTMIGRATIONS", b"CLUSTER|CANCELSLOTMIGRATIONS", b"MONITOR-SCRIPTS",
 }  # fmt: skip
 
 SAME = """
