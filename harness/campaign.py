@@ -11,14 +11,17 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from harness.application.confirmation.step import confirm
+from harness.application.confirmation.verdicts import model_defects
 from harness.application.recording.sharing import Sharing
 from harness.application.recording.shortening import shorten
 from harness.checkers.claims.promises import applicable
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
-from harness.history.files import read_history
+from harness.history import events
+from harness.history.files import encode, read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.judge import judge as judge_recorded
@@ -31,10 +34,12 @@ from harness.running.progress import Notify
 from harness.running.resolving import model_of_commands, promises_of, whole, workload_of
 from harness.running.runner import Runner
 from harness.spec import APPLICATION, Spec
+from harness.workloads.application import Application
 from harness.workloads.base import Workload
 
 # What checkers raise for the history of another workload.
 UNFIT = (ValueError, TypeError, LookupError, AttributeError)
+MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterexamples
 
 
 @dataclass(frozen=True)
@@ -74,13 +79,15 @@ def run(
             with contextlib.suppress(HarnessError, *UNFIT):
                 _judge_and_report(folder, say, before_checking)
         raise
-    return _judge_and_report(folder, say, before_checking)
+    return _judge_and_report(folder, say, before_checking, replays=MAX_REPLAYS)
 
 
-def _judge_and_report(folder: Run, say: Notify, before_checking: Callable[[], None]) -> Results:
+def _judge_and_report(
+    folder: Run, say: Notify, before_checking: Callable[[], None], replays: int = 0
+) -> Results:
     try:
         before_checking()
-        judged = judge(folder, say)
+        judged = _confirmed(judge(folder, say), say, replays)
         say("writing the report")
         report(judged)
     except BaseException:
@@ -89,6 +96,39 @@ def _judge_and_report(folder: Run, say: Notify, before_checking: Callable[[], No
         raise
     forget_values(folder)
     return judged.results
+
+
+def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
+    """Replay an invalid application run's counterexamples on a fault-free server, store the replies
+    in the history, and check it again. The replay needs the long values."""
+    workload, recorded, folder = judged.workload, judged.recorded, judged.run
+    if not replays or judged.results.valid is not False or not isinstance(workload, Application):
+        return judged
+    say("replaying the counterexamples on a fault-free server")
+    replayed = confirm(judged.record, recorded, workload.judgement.of(recorded).found)
+    if replayed is None:
+        return judged
+    known_defects = model_defects(recorded)
+    _append_event(folder, recorded, replayed)
+    if model_defects(recorded) != known_defects:
+        return _confirmed(judge(folder, say), say, replays - 1)
+    # The workload has cached the result of its search, which is still correct.
+    results = judge_recorded(recorded, applicable(judged.record, recorded), workload, (), say)
+    results.warnings = judged.results.warnings
+    folder.write_results(results)
+    return replace(judged, results=results)
+
+
+def _append_event(folder: Run, recorded: Recorded, event: events.Noted) -> None:
+    """Append an event to a finished history, in the file and in memory. Raises `HistoryError`."""
+    last = recorded.history[-1]
+    invoke, done = events.operations(event, None, last.index + 1, last.time)
+    try:
+        with folder.history.open("ab") as file:
+            file.write(encode(invoke) + b"\n" + encode(done) + b"\n")
+    except OSError as e:
+        raise HistoryError(f"cannot write {folder.history}: {e.strerror or e}") from e
+    recorded.add_event(invoke, done)
 
 
 def execute(

@@ -21,6 +21,7 @@ from harness.history.application_events import (
     OthersSeen,
     TrafficSeen,
 )
+from harness.history.confirmation_events import Replayed
 from harness.history.operations import NEMESIS, Op, Pair
 
 START, STOP = "start-", "stop-"
@@ -393,6 +394,7 @@ Noted = (
     | OthersSeen
     | ApplicationEnded
     | DriverCalled
+    | Replayed
 )
 What = FaultBegan | FaultEnded | Noted
 _NOTED: dict[str, type[Noted]] = {
@@ -424,6 +426,7 @@ _NOTED: dict[str, type[Noted]] = {
         OthersSeen,
         ApplicationEnded,
         DriverCalled,
+        Replayed,
     )
 }
 T_co = TypeVar("T_co", bound=What, covariant=True)

@@ -10,7 +10,7 @@ from typing import Any
 from harness.history.columns import Columns, columns_of
 from harness.history.events import Events, FinalBegan, Healed
 from harness.history.events import read as read_events
-from harness.history.operations import History, Pair
+from harness.history.operations import History, Op, Pair
 from harness.history.pauses import refute_pauses
 from harness.history.record import RunRecord
 
@@ -70,6 +70,11 @@ class Recorded:
     @cached_property
     def events(self) -> Events:
         return refute_pauses(read_events(self.history.nemesis_pairs()), lambda: self.pairs)
+
+    def add_event(self, invoke: Op, done: Op) -> None:
+        """Append the two operations of an event. Data derived from client operations is kept."""
+        self.history.extend((invoke, done))
+        self.events.extend(read_events([Pair(invoke, done)]))
 
     # --- moments
 

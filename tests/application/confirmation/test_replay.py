@@ -1,0 +1,174 @@
+"""Counterexamples are replayed on a fault-free server, and the replies are stored."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness import campaign
+from harness.application.checking.operations import Done
+from harness.application.confirmation.comparison import Comparison
+from harness.application.confirmation.server import FreshServer
+from harness.application.confirmation.step import why_impossible
+from harness.application.running.final_read import connected
+from harness.clients import Credentials
+from harness.history.application_events import TrafficSeen
+from harness.history.confirmation_events import Replayed
+from harness.history.operations import Op, Pair
+from harness.history.record import Results
+from harness.results import Run
+from harness.spec import Spec
+from targets.engine.model_keyspace import Keyspace
+from targets.engine.model_recorded import RecordedCommands
+from tests.support.exploration import soak
+from tests.support.fault_plans import LOSSY_FAILOVER
+from tests.support.live import redis_server
+
+APPLICATION = """
+import os, sys, time
+from tests.application.programs.client import Client
+client = Client((os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])), 2)
+client.send([["SET", "{p}text", "long " * 40]])
+client.send([["STRLEN", "{p}text"]])
+client.send([["SET", "{p}text", "short"]])
+end, number = time.monotonic() + float(sys.argv[1]), 0
+while time.monotonic() < end:
+    client.send([["SET", f"{{p}}order:{(number := number + 1)}", "paid"]])
+    time.sleep(0.02)
+"""
+
+
+def run(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
+    spec = Spec(
+        target=target,
+        nodes=2 if lossy else 1,
+        application=shlex.join([sys.executable, "-S", "-c", APPLICATION, "3" if lossy else "0.1"]),
+        application_variables={"PYTHONPATH": str(Path(__file__).parents[3])},
+    )
+    return campaign.run(spec, Run(folder), plan=LOSSY_FAILOVER if lossy else None)
+
+
+def stored_outcomes(folder: Path) -> set[str]:
+    events = campaign.judged_before(Run(folder)).recorded.events.of(Replayed)
+    return {reply.outcome for event in events for reply in event.what.replies}
+
+
+@pytest.fixture
+def wrong_model(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A model that expects STRLEN to return one more than the length."""
+    shown = Keyspace.shown
+
+    def off_by_one(self: Keyspace, words: Any, reply: Any) -> Any:
+        return shown(self, words, reply + 1 if words[0] == "STRLEN" else reply)
+
+    monkeypatch.setattr(Keyspace, "shown", off_by_one)
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("wrong_model")
+@pytest.mark.parametrize("target", ["redis", soak("memorydb")])
+def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
+    run(tmp_path / "run", target)
+    assert stored_outcomes(tmp_path / "run") == {"model-defect"}
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("wrong_model")
+def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> None:
+    results = run(tmp_path / "run", lossy=True)
+    assert results.claims["kept-writes"].valid is False
+    assert "confirmed" in stored_outcomes(tmp_path / "run")
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"addresses": "127.0.0.1:1"},
+        {"environment": "docker"},
+        {"binary": "n1=old,n2=new"},
+        {"options": {"upgrade-to": "new"}},
+        {"target": "mine:Target"},
+    ],
+    ids=str,
+)
+def test_a_replay_needs_one_local_binary(given: dict[str, Any]) -> None:
+    assert why_impossible(Spec()) is None
+    assert why_impossible(Spec(**given)) is not None
+
+
+def operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> Done:
+    """Return an operation that was recorded `index` seconds after the first one."""
+    words = tuple(words.split()) if isinstance(words, str) else words
+    value = words, reply, index * 1000, index * 1000 + 1
+    pair = Pair(Op(index, 0, "invoke", 0, f, None))
+    names = frozenset(keys.encode().split())
+    return Done(f, value, True, index, index, names, False, pair, 0)
+
+
+@pytest.fixture(scope="module")
+def port(tmp_path_factory: pytest.TempPathFactory):
+    with redis_server(tmp_path_factory.mktemp("server")) as number:
+        yield number
+
+
+@pytest.fixture
+def server(port: int):
+    scripts = {"config": "return redis.acl_check_cmd('MIGRATE', 'h', 1, 'k', 0, 1) and 1 or 0"}
+    made = FreshServer(
+        lambda: connected(("127.0.0.1", port), Credentials()),
+        RecordedCommands.of("Redis 7.0.15"),
+        TrafficSeen(scripts=scripts),
+        deadline=float("inf"),
+    )
+    made.begin([])
+    yield made
+    made.close()
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("steps", "outcome"),
+    [
+        ([("write", "SET k v", "OK"), ("read", "GET k", None)], "confirmed"),
+        ([("write", "SET k v EX 900", "OK"), ("read", "TTL k", -1)], "confirmed"),
+        ([("write", "BLPOP k 0", ("k", "v"))], "confirmed"),
+        ([("write", "XADD k * a 1", "7-0"), ("read", "XLEN k", 0)], "confirmed"),
+        ([("write", "SET k v PX 500", "OK"), ("read", "GET k", None)], "inconclusive"),
+        ([("write", "SET k v PXAT 9000", "OK"), ("read", "GET k", "v")], "inconclusive"),
+        ([("write", "SET k v EX 900", "OK"), ("read", "TTL k", 800)], "inconclusive"),
+        ([("write", "SADD k a b c d", 4), ("write", "SPOP k", "a")], "inconclusive"),
+        ([("write", "INCR k", 5), ("read", "GET k", "5")], "inconclusive"),
+        ([("other", "UNKNOWN k", ("k",)), ("read", "GET k", "v")], "inconclusive"),
+    ],
+    ids=str,
+)
+def test_only_a_deterministic_difference_confirms(server: FreshServer, steps, outcome) -> None:
+    operations = [operation(index, *step) for index, step in enumerate(steps)]
+    comparison = Comparison(RecordedCommands.of("Redis 7.0.15"), server, operations)
+    assert [reply.outcome for reply in comparison.replies({len(steps) - 1})] == [outcome]
+
+
+@pytest.mark.real
+def test_a_watch_is_replayed(server: FreshServer) -> None:
+    operations = [
+        operation(0, "read", "WATCH 1 k", "OK"),
+        operation(1, "write", "SET k v", "OK"),
+        operation(2, "exec", ("EXEC", ("1",), (("GET", "k"),)), ("v",)),
+    ]
+    (reply,) = Comparison(RecordedCommands.of("Redis 7.0.15"), server, operations).replies({2})
+    assert (reply.outcome, reply.reply) == ("confirmed", None)
+
+
+@pytest.mark.real
+def test_administrative_commands_and_migrate_are_never_sent(server: FreshServer) -> None:
+    for text in ("migrate h 1 k 0 1", "CONFIG SET dir k", "REPLICAOF h 1", "SHUTDOWN", "NEW k"):
+        alone = operation(0, "write", text, "OK")
+        inside = replace(alone, f="exec", value=(("EXEC", (), (("GET", "k"), alone.value[0])),))
+        assert not server.can_send(alone)
+        assert not server.can_send(inside)
+    assert server.send(operation(0, "script", "EVALSHA config 0", None)) == 0
