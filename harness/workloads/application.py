@@ -16,6 +16,7 @@ from harness.application.checking.checks import (
 )
 from harness.application.checking.connections import Interrupted, SentAgain
 from harness.application.checking.replicas import ValuesOfReplicas
+from harness.application.confirmation.verdicts import WithConfirmation
 from harness.checkers.verdict import Checker
 from harness.clients import Form, RedisConnection
 from harness.errors import UsageError
@@ -63,8 +64,8 @@ class Application:
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the claims about what the database did, which stand on one judgement."""
         return {
-            "kept-writes": KeptWrites(self.judgement),
-            "linearizable": LinearizableReplies(self.judgement),
+            "kept-writes": WithConfirmation(KeptWrites(self.judgement)),
+            "linearizable": WithConfirmation(LinearizableReplies(self.judgement)),
             "judged-keys": EnoughJudged(self.judgement),
         }
 

@@ -27,6 +27,7 @@ from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
 from harness.application.checking.replay import BEFORE, Replay
 from harness.application.checking.search import Found, Search
+from harness.application.confirmation.verdicts import without_model_defects
 from harness.checkers.claims.expiry import ClockErrors
 from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries
@@ -91,6 +92,7 @@ class Judgement:
         )
         for database, operations in by_database(recorded.primary_pairs, model).items():
             settle(operations, model)
+            operations[:] = without_model_defects(operations, recorded)
             keys = {key for op in operations for key in op.keys}
             unknown = _unknown_before(keys, database, seen)
             replay = Replay(model, model.keyspace(unknown))

@@ -73,7 +73,11 @@ def wrong_model(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("wrong_model")
 @pytest.mark.parametrize("target", ["redis", soak("memorydb")])
 def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
-    run(tmp_path / "run", target)
+    results = run(tmp_path / "run", target)
+    assert results.valid == "unknown"
+    assert not results.violations
+    assert "model of the server is wrong about 1 reply: STRLEN" in results.why
+    assert campaign.judge_again(Run(tmp_path / "run")).results.why == results.why
     assert stored_outcomes(tmp_path / "run") == {"model-defect"}
 
 
@@ -81,7 +85,9 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
 @pytest.mark.usefixtures("wrong_model")
 def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> None:
     results = run(tmp_path / "run", lossy=True)
-    assert results.claims["kept-writes"].valid is False
+    for each in (results, campaign.judge_again(Run(tmp_path / "run")).results):
+        assert each.claims["kept-writes"].valid is False
+        assert each.claims["kept-writes"].evidence["confirmation"] == "confirmed"
     assert "confirmed" in stored_outcomes(tmp_path / "run")
 
 

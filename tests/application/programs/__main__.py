@@ -37,7 +37,7 @@ def main() -> int:
         folder = root / str(seed)
         try:
             results = check_program(options.target, options.binary, seed, folder)
-            verdict = {True: "valid", False: "invalid"}.get(results.valid, "unknown")
+            verdict = {True: "valid", False: "invalid", "unknown": "unknown"}[results.valid]
             why = results.why
         except HarnessError as e:
             verdict, why = "error", str(e)
