@@ -42,7 +42,7 @@ TITLES: Final[Mapping[str, str]] = {
     "driver": "Driver calls take effect at most once",
     "fresh-cache": "Client-side caches return no stale values",
     "interrupted": "Interruptions of connections",
-    "judged-keys": "Enough keys could be checked",
+    "judged-keys": "Enough writes could be checked",
     "kept-writes": "Acknowledged writes are retained",
     "others": "Traffic from other clients",
     "replica-values": "Replicas return only values that were written",

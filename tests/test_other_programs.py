@@ -132,11 +132,10 @@ for database in 0, 1:
         results, seen = run(tmp_path, port, application, TrafficSeen)
     assert (seen.empty, seen.before) == (False, {"1": ["list 3"]})
     assert results.valid is True, results.why
-    told = (
-        "15 of 16 written keys were checked; the rest could not be checked because of existing "
-        "data (1 key)"
+    assert results.claims["judged-keys"].why.startswith(
+        "15 of 16 acknowledged writes were checked or later overwritten; no fault put the other 1 "
+        "at risk: RPUSH (1) on the key list 3, because of existing data"
     )
-    assert results.claims["judged-keys"].why == told
 
 
 @contextlib.contextmanager

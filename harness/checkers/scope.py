@@ -11,20 +11,18 @@ was rejected: a second account, which those runs lack, and which may differ from
 from __future__ import annotations
 
 import re
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
 from typing import Final, Protocol, runtime_checkable
 
-from harness.checkers.replica_lag import ReplicaLag
+from harness.checkers.write_risk import RiskWindow, failovers, primary_terms
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
     Compared,
     Event,
     FaultBegan,
     FaultEnded,
-    Primaries,
     RolesSeen,
     SlotsSeen,
 )
@@ -32,9 +30,6 @@ from harness.history.operations import Op, Pair
 from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
 
-# A write may be unreplicated if it was acknowledged this shortly before the primary stopped, or
-# before a sample first showed the replica to be behind.
-RISK_NS: Final = 10**9
 BUS: Final = "/bus"  # ends the names of the ends of a link of the cluster bus
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
@@ -96,11 +91,11 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
         yield f"no operation of the {spec.workload} workload had an effect: " + ", ".join(
             found.effects
         )
-    failovers = found.failovers or []
-    if spec.max_loss_s is not None and failovers and not any(f.at_risk for f in failovers):
+    changes = found.failovers or []
+    if spec.max_loss_s is not None and changes and not any(f.at_risk for f in changes):
         yield (
             "--max-loss was not tested: no acknowledged write was at risk of being lost in any of "
-            f"the {len(failovers)} failovers; increase --rate"
+            f"the {len(changes)} failovers; increase --rate"
         )
 
 
@@ -195,42 +190,16 @@ class _Cuts:
 
 def _failovers(recorded: Recorded, workload: Acting) -> list[Change] | None:
     """Return the failovers, by time; None if the history does not name the primaries."""
-    terms: dict[str, list[tuple[int, str]]] = {}  # by shard: since when, which node
-    for event in recorded.events.of(Primaries):
-        for since, shard, node in event.what.changes:
-            its = terms.setdefault(shard, [])
-            if node is not None and (not its or its[-1][1] != node):
-                its.append((since, node))
-    if not terms:
-        return None
-    if all(len(its) == 1 for its in terms.values()):
-        return []
-    writes, lag = _Writes(recorded, workload), ReplicaLag(recorded)
-    found = []
-    for shard, its in terms.items():
-        for i, ((_, old), (since, new)) in enumerate(pairwise(its)):
-            again = next((at for at, node in its[i + 2 :] if node == old), recorded.ended_at + 1)
-            start = min(lag.behind_since(new, old, since), writes.end_of(old, since)) - RISK_NS
-            at_risk = sum(
-                writes.count(node, max(start, first), until, read_after=since)
-                for node, first, until in _missed_terms(its[: i + 1], new, again)
-            )
-            found.append(Change(shard=shard, old=old, new=new, at_s=since / 1e9, at_risk=at_risk))
-    return sorted(found, key=lambda change: change.at_s)
-
-
-def _missed_terms(
-    terms: Sequence[tuple[int, str]], replica: str, until: int
-) -> Iterator[tuple[str, int, int]]:
-    """Yield (primary, start, end) for the terms since a replica was last the primary itself. A
-    replica that is cut off through several failovers lacks the writes of several primaries."""
-    for i in reversed(range(len(terms))):
-        since, node = terms[i]
-        if node == replica:
-            return
-        # A primary may acknowledge writes before its term is noted, during the previous term.
-        yield node, terms[i - 1][0] if i else 0, until
-        until = since
+    found = failovers(recorded, workload.reads)
+    if not found:
+        return [] if primary_terms(recorded) else None
+    writes = _Writes(recorded, workload)
+    return [
+        Change(
+            shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(writes.count, risks))
+        )
+        for shard, old, new, time, risks in found
+    ]
 
 
 class _Writes:
@@ -240,39 +209,24 @@ class _Writes:
         self._keys_of = workload.keys_of
         self._by_node: dict[str | None, list[Pair]] = {}
         self._read_at: dict[str, int] = {}
-        failed = []
         for p in recorded.primary_pairs:
+            if p.type != "ok" or p.done is None:
+                continue
             if p.invoke.f in workload.reads:
-                if p.type == "ok":
-                    for key in self._keys_of(p.invoke):
-                        self._read_at[key] = p.invoke.time
-            elif p.type == "ok" and p.done is not None:
-                self._by_node.setdefault(p.done.node, []).append(p)
+                for key in self._keys_of(p.invoke):
+                    self._read_at[key] = p.invoke.time
             else:
-                failed.append(p.invoke.time)
-        self._failed = sorted(failed)
+                self._by_node.setdefault(p.done.node, []).append(p)
         for its in self._by_node.values():
             its.sort(key=_acknowledged)
 
-    def end_of(self, old: str, replaced_at: int) -> int:
-        """Return when a replaced primary stopped serving: at its last acknowledgement if writes
-        failed after that, else at the failover."""
-        its = self._by_node.get(old, [])
-        before = bisect_left(its, replaced_at, key=_acknowledged)
-        if not before:
-            return replaced_at
-        last = _acknowledged(its[before - 1])
-        tried = bisect_right(self._failed, last)
-        failed = tried < len(self._failed) and self._failed[tried] <= replaced_at
-        return last if failed else replaced_at
-
-    def count(self, node: str, start: int, end: int, *, read_after: int) -> int:
-        """Return how many writes a node acknowledged in an interval to keys that were read after
-        `read_after`, so that their loss would have been seen."""
-        its = self._by_node.get(node, [])
-        first, last = (bisect_left(its, time, key=_acknowledged) for time in (start, end))
+    def count(self, window: RiskWindow) -> int:
+        """Return how many writes in a window are to keys that were read after the failover, so that
+        their loss would have been seen."""
+        its = self._by_node.get(window.node, [])
+        first, last = (bisect_left(its, t, key=_acknowledged) for t in (window.start, window.end))
         return sum(
-            any(self._read_at.get(key, -1) > read_after for key in self._keys_of(p.invoke))
+            any(self._read_at.get(key, -1) > window.visible_at for key in self._keys_of(p.invoke))
             for p in its[first:last]
         )
 

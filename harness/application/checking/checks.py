@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -19,43 +19,64 @@ from harness.application.checking.blocking import settle
 from harness.application.checking.failovers import Failovers, Lost
 from harness.application.checking.formatting import (
     answer,
+    command_name,
     connection,
+    key_text,
     told,
 )
 from harness.application.checking.loss_summary import terms
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
-from harness.application.checking.replay import BEFORE, Replay
+from harness.application.checking.replay import Replay
 from harness.application.checking.search import Found, Search
+from harness.application.checking.write_coverage import (
+    TrackingReplay,
+    UncheckedWrites,
+    WriteCoverage,
+)
 from harness.application.confirmation.verdicts import without_model_defects
 from harness.checkers.claims.expiry import ClockErrors
 from harness.checkers.claims.findings import Findings
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.application_events import TrafficSeen
+from harness.checkers.write_risk import risk_windows
+from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import counted, listed
 from harness.models.base import INCONSISTENT
 from harness.violations import TYPES
+from harness.violations.wording import MAX_NAME_CHARS, brief
 
 LOST: Final = TYPES["application-write-lost"]
 WRONG: Final = TYPES["application-wrong-reply"]
 STALE: Final = TYPES["application-stale-primary"]
 TELLING: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"  # in transactions
-JUDGED_LEAST: Final = 0.8  # of the keys with acknowledged writes
+PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
+MIN_CHECKED: Final = 0.5  # the fraction of all acknowledged writes that a valid verdict needs
+MAX_NAMED: Final = 3  # commands, keys or reasons in a sentence
 
 
 class Judged(msgspec.Struct):
-    """The judgement of a history. `operations`: how many; `observed`: whether a reply depends on an
-    earlier operation; `written`: the keys with acknowledged writes; `unjudged`: by command those of
-    them whose value is unknown in the end."""
+    """The result of checking a history.
+
+    Attributes:
+        found: The violations.
+        coverage: Which acknowledged writes were checked.
+        verified: The totals of the operations that were checked while streaming.
+        operations: The number of checked operations.
+        observed: Whether some reply depends on an earlier operation.
+    """
 
     found: Found
+    coverage: WriteCoverage
+    verified: Verified
     operations: int = 0
     observed: bool = False
-    written: int = 0
-    unjudged: Counter[str] = msgspec.field(default_factory=Counter)
+
+    @property
+    def written_keys(self) -> int:
+        return self.coverage.written_keys + self.verified.keys
 
 
 class Judgement:
@@ -76,33 +97,31 @@ class Judgement:
         seen = [event.what for event in recorded.events.of(TrafficSeen)]
         model.learn({sha: text for each in seen for sha, text in each.scripts.items()})
         changes = terms_of_primaries(recorded)
-        verified = [each.verified for each in seen if each.verified is not None]
+        verified = next((each.verified for each in seen if each.verified is not None), None)
         foreign = not all(each.empty for each in seen)
-        model.shared = foreign or bool(verified)  # listings include keys that the history omits
+        model.shared = foreign or verified is not None  # listings have keys that a sample omits
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         acts = recorded.history.nemesis_pairs()
         faults = [p.invoke.time for p in acts if p.invoke.f.startswith("start-")]
         failovers = Failovers(model, changes, faults)
         search = Search(model)
-        judged = Judged(
-            search.found,
-            operations=sum(each.commands for each in verified),
-            observed=any(each.observed for each in verified),
-            written=sum(each.keys for each in verified),
-        )
+        coverage = WriteCoverage(model, risk_windows(recorded, {"read"}))
+        streamed = verified or Verified()
+        judged = Judged(search.found, coverage, streamed, streamed.commands, streamed.observed)
         for database, operations in by_database(recorded.primary_pairs, model).items():
             settle(operations, model)
             operations[:] = without_model_defects(operations, recorded)
             keys = {key for op in operations for key in op.keys}
             unknown = _unknown_before(keys, database, seen)
-            replay = Replay(model, model.keyspace(unknown))
+            replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
             if not foreign:  # else there may be replicas that the run was not told of
                 search.found.wrong += _waited_for_too_many(recorded, operations)
             if replay.doubts or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
-            _count(judged, operations, replay)
+            coverage.add(operations, replay)
+            judged.operations += len(operations)
             judged.observed = judged.observed or _observed(operations, model)
         return judged
 
@@ -169,17 +188,6 @@ def _unknown_before(keys: set[bytes], database: str, seen: Iterable[TrafficSeen]
     return found
 
 
-def _count(judged: Judged, operations: list[Done], replay: Replay) -> None:
-    written = {key for op in operations if op.known and not op.is_read for key in op.keys}
-    written &= replay.written
-    judged.operations += len(operations)
-    judged.written += len(written)
-    doubtful = {key for op in replay.doubts for key in op.keys}
-    for key in written - doubtful:
-        if (why := replay.unjudged(key)) is not None:
-            judged.unjudged[why] += 1
-
-
 def _observed(operations: list[Done], model: ServerModel) -> bool:
     """Return whether a reply is another one than an empty database gives."""
     begin = model.init()
@@ -212,15 +220,18 @@ class KeptWrites:
                 command=told(write),
                 promotion=_replaced(promotions, write, shown),
             )
-        evidence: dict[str, Any] = {"written_keys": judged.written, "lost_unheard": unheard}
+        evidence: dict[str, Any] = {"written_keys": judged.written_keys, "lost_unheard": unheard}
         if findings:
-            heard = (each for each in judged.found.lost if not _is_unheard(each))
+            heard = [each for each in judged.found.lost if not _is_unheard(each)]
+            evidence["lost_commands"] = _by_command(heard)
             lost_of = ((each.write.pair, each.write.keys, each.shown.pair) for each in heard)
             evidence["terms"] = msgspec.to_builtins(terms(recorded, lost_of))
             return findings.verdict(evidence)
         if (why_unknown := _unknown(judged)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = f"no lost acknowledged write was found on {counted(judged.written, 'written key')}"
+        why = (
+            f"no lost acknowledged write was found on {counted(judged.written_keys, 'written key')}"
+        )
         if unheard:
             why += (
                 f"; {counted(unheard, 'write was', 'writes were')} lost, but the application had "
@@ -265,28 +276,92 @@ class LinearizableReplies:
 
 
 class EnoughJudged:
-    """The claim that most keys to which the application wrote could be judged."""
+    """Checks that a lost write would have been noticed: every acknowledged write that a fault put
+    at risk, and most other writes, must have been checked or overwritten."""
 
     def __init__(self, judgement: Judgement) -> None:
         self._judgement = judgement
 
     def check(self, recorded: Recorded, /) -> Verdict:
         judged = self._judgement.of(recorded)
-        left = judged.unjudged.total()
-        evidence: dict[str, Any] = {"written_keys": judged.written, "unjudged": judged.unjudged}
-        whys = ", ".join(
-            f"{'existing data' if why == BEFORE else why} ({counted(count, 'key')})"
-            for why, count in judged.unjudged.most_common(5)
-        )
-        if judged.written - left < JUDGED_LEAST * judged.written:
-            why = (
-                f"{left:,} of {judged.written:,} written keys could not be checked, because of "
-                f"{whys}"
-            )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        why = f"{judged.written - left:,} of {judged.written:,} written keys were checked"
-        why += f"; the rest could not be checked because of {whys}" if left else ""
-        return Verdict(valid=True, why=why, evidence=evidence)
+        coverage, unchecked = judged.coverage, judged.coverage.unchecked()
+        at_risk = [each for each in unchecked if each.at_risk]
+        total, missed = coverage.writes + judged.verified.writes, _writes(unchecked)
+        not_checked = [*_not_checked(recorded, coverage)]
+        evidence: dict[str, Any] = {
+            "acknowledged_writes": total,
+            "at_risk_writes": coverage.writes_at_risk,
+            "unchecked_writes": missed,
+            "unchecked_at_risk": _writes(at_risk),
+            "unchecked": msgspec.to_builtins(unchecked),
+            "not_checked": not_checked,
+            "written_keys": judged.written_keys,
+            "unjudged": coverage.unchecked_keys,
+        }
+        all_writes = counted(total, "acknowledged write")
+        if at_risk:
+            writes = counted(_writes(at_risk), "acknowledged write")
+            why = f"a fault may have lost {writes} that could not be checked: {_named(at_risk)}"
+        elif total - missed < MIN_CHECKED * total:
+            why = f"{missed:,} of {all_writes} could not be checked: {_named(unchecked)}"
+        else:
+            why = f"{total - missed:,} of {all_writes} were checked or later overwritten"
+            if coverage.writes_at_risk:
+                why += ", including all that a fault put at risk"
+            if unchecked:
+                why += f"; no fault put the other {missed:,} at risk: {_named(unchecked)}"
+        if not_checked:
+            why += f"; not checked: {'; '.join(not_checked)}"
+        enough = not at_risk and total - missed >= MIN_CHECKED * total
+        return Verdict(valid=True if enough else UNKNOWN, why=why, evidence=evidence)
+
+
+def _writes(groups: Iterable[UncheckedWrites]) -> int:
+    return sum(each.writes for each in groups)
+
+
+def _named(groups: Sequence[UncheckedWrites]) -> str:
+    """Return `XADD (399) and MOVE (1) on orders, because of MOVE`."""
+    commands = Counter[str]()
+    for each in groups:
+        commands[each.command] += each.writes
+    keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
+    reasons = [*dict.fromkeys(each.reason for each in groups)]
+    names = listed([brief(key, MAX_NAME_CHARS) for key in keys], MAX_NAMED)
+    where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
+    if commands.keys() >= set(reasons) and len(commands) == len(reasons):
+        return f"{_counts(commands)}{where}, which the checker cannot model"
+    return f"{_counts(commands)}{where}, because of {listed(reasons, MAX_NAMED)}"
+
+
+def _counts(commands: Counter[str]) -> str:
+    return listed([f"{name} ({count:,})" for name, count in commands.most_common()], MAX_NAMED)
+
+
+def _not_checked(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
+    """Yield what the application did that no check covers."""
+    asked = _keyless_commands(recorded)
+    if PUBSUB & asked.keys():
+        yield "the delivery of pub/sub messages"
+    skipped = coverage.unchecked_replies + Counter({name: asked[name] for name in TELLING})
+    if skipped:
+        yield f"replies to {_counts(skipped)}"
+
+
+def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
+    """Return the number of lost writes of each command, and all their keys."""
+    writes: dict[str, dict[int, set[bytes]]] = {}
+    for each in lost:
+        of_command = writes.setdefault(command_name(each.write.pair), {})
+        of_command.setdefault(each.write.call, set()).update(each.write.keys)
+    return [
+        {
+            "command": name,
+            "writes": len(keys),
+            "keys": sorted(map(key_text, set().union(*keys.values()))),
+        }
+        for name, keys in sorted(writes.items())
+    ]
 
 
 def _replaced(promotions: Promotions, write: Pair, shown: Pair) -> str:
@@ -330,8 +405,11 @@ def _unknown(judged: Judged) -> str | None:
 
 
 def _left_out(recorded: Recorded) -> str:
-    """Return which commands name no keys though their replies tell of some, and how many came."""
-    asked = Counter[str]()
-    for event in recorded.events.of(TrafficSeen):
-        asked.update(event.what.asked)
+    """Return the unchecked commands that name no keys although their replies depend on keys."""
+    asked = _keyless_commands(recorded)
     return ", ".join(f"{name} ({asked[name]})" for name in TELLING if asked[name])
+
+
+def _keyless_commands(recorded: Recorded) -> Counter[str]:
+    """Return how often each command was sent that did not become an operation."""
+    return sum((Counter(event.what.asked) for event in recorded.events.of(TrafficSeen)), Counter())

@@ -20,6 +20,22 @@ def connection(pair: Pair) -> str:
     return f"connection {connection_of(pair)}"
 
 
+def key_text(key: bytes) -> str:
+    return key.decode("utf-8", "backslashreplace")
+
+
+def command_name(pair: Pair) -> str:
+    return str(pair.value[1][0][0]).upper()
+
+
+def is_error(reply: Any) -> bool:
+    """Return whether a reply, in the form that histories have, is an error."""
+    match reply:
+        case [["error", _]]:
+            return True
+    return False
+
+
 def told(pair: Pair) -> str:
     """Return a command as the application sent it, shortened."""
     words = pair.value[1][0]

@@ -24,7 +24,6 @@ from harness.history.columns import OPEN
 
 SPAN: Final = 16  # operations from one place to which a search goes back to the next
 SPANS: Final = 32
-BEFORE: Final = "what was there before"
 # Commands after which it is known whether a key exists.
 TELLING: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
@@ -50,7 +49,6 @@ class Replay:
         self.doubts: list[Done] = []
         self.asked: list[Done] = []
         self.miscounts: list[Done] = []
-        self._before = frozenset(keyspace.unknown)
         self._searches = searches
         self._now = Present(keyspace, may_come, apart=apart)
         self._ahead = Ahead(self._now)
@@ -58,7 +56,6 @@ class Replay:
         self._strangers = Strangers(keyspace)
         # Keys of which the order of writes may decide whether they exist, with the last answer.
         self._beside: dict[bytes, int] = {}
-        self._unjudged: dict[bytes, str | None] = {}  # by key, after its last write
 
     def run(self, operations: Sequence[Done], until: int = OPEN) -> None:
         """Replay operations, given in order of invocation; with `until`, only the answers that came
@@ -82,8 +79,7 @@ class Replay:
                 if not op.keys:
                     self._ask(op)
             self._strangers.end(op)
-            if not op.is_read:
-                self._unjudged.update({key: self._unknown(key) for key in op.keys})
+            self._replayed(op)
             now.end(op)
 
     @property
@@ -95,16 +91,6 @@ class Replay:
     def written(self) -> set[bytes]:
         """The keys that have changed."""
         return self._now.keyspace.written
-
-    def unjudged(self, key: bytes) -> str | None:
-        """Return why no read could contradict the last write to a key; None if one could."""
-        return self._unjudged.get(key)
-
-    def _unknown(self, key: bytes) -> str | None:
-        if key not in self._now.keyspace.unknown:
-            return None
-        # Else a doubt has made it unknown, which is judged otherwise.
-        return self._now.keyspace.reasons.get(key, BEFORE if key in self._before else None)
 
     def _answered(self, op: Done) -> None:
         """Execute an operation that was answered now."""
@@ -174,6 +160,9 @@ class Replay:
             self._now.open, *(op.keys for op in beside if not op.is_read)
         )
         return self._now.keyspace.counts(listing.value[1], unsure)
+
+    def _replayed(self, op: Done) -> None:
+        """A hook that is called after each reply, while its operation still counts as in flight."""
 
     def _left(self, spans: Sequence[Span]) -> None:
         """Hear of operations to which no search goes back any more."""

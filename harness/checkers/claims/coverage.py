@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.claims.crashes import reported_as_crashes
+from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
@@ -73,7 +74,8 @@ class Coverage:
     def check(self, recorded: Recorded, /) -> Verdict:
         counts = count_operations(recorded.pairs)
         faults = count_faults(recorded)
-        ok = sum(c.get("ok", 0) for c in counts.values())
+        omitted = sum(omitted_operations(recorded).values())
+        ok = omitted + sum(c.get("ok", 0) for c in counts.values())
         missing = [
             *_what_went_wrong(recorded),
             *self._below_what_is_required(ok, faults, recorded),
@@ -89,6 +91,8 @@ class Coverage:
                 1 for p in recorded.pairs if p.done is not None and p.done.is_unclassified
             ),
         }
+        if omitted:
+            evidence["succeeded_but_not_stored"] = omitted
         if missing:
             told = "; ".join(missing)
             missing += [why for why in _crash_of_a_client(recorded) if why not in told]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from harness.checkers.claims.findings import Findings
+from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
@@ -21,7 +22,7 @@ class RepliesOfTheRightKind:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        judged = 0
+        judged = sum(omitted_operations(recorded).values())
         for p in recorded.pairs:
             if p.done is None:
                 continue

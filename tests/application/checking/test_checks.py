@@ -321,7 +321,7 @@ def test_no_more_replicas_acknowledge_a_write_than_there_are(
     ops = events.operations(TrafficSeen(empty=empty), None, len(recorded.history), MS * 9)
     shards = [Shard(nodes=["n1", "n2", "n3"], primary="n1")]
     record: Any = SimpleNamespace(
-        found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
+        asked=None, found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
     )
     told = Recorded(History([*recorded.history, *ops]), record=record)
     assert (application().claims()["linearizable"].check(told).valid is not False) is valid

@@ -41,7 +41,7 @@ def verdicts(*sent: tuple[Any, ...]) -> dict[str, Any]:
     ops = []
     for i, (words, reply, *times) in enumerate(sent):
         called, returned = times or (2 * i, 2 * i + 1)
-        f = "script" if words[0] == "EVAL" else "read" if words[0] in ("GET", "LPOP") else "write"
+        f = "script" if words[0] == "EVAL" else "read" if words[0] in ("GET", "XLEN") else "write"
         at = BEGAN_MS + called, BEGAN_MS + returned
         ops.append((called, "invoke", i, f, [0, [words, None, at[0], None]]))
         ops.append((returned, "ok", i, f, [0, [words, reply, *at]]))
@@ -82,12 +82,10 @@ def test_what_a_script_does_at_any_time_is_judged_though_it_asks_for_the_time() 
     ]:
         found = verdicts(*sent)
         assert all(verdict.valid is not False for verdict in found.values()) is valid
-        assert found["judged-keys"].why == "1 of 1 written keys were checked"
+        assert not found["judged-keys"].evidence["unchecked"]
     dated = ["EVAL", DATED, "2", "at", "n"], 1
     found = verdicts(dated, (["GET", "at"], "777"), (["GET", "n"], "1"))
-    assert found["judged-keys"].why.startswith(
-        "1 of 2 written keys could not be checked, because of the time in scr"
-    )
+    assert found["judged-keys"].evidence["unjudged"] == {"the time in scripts": 1}
     assert found["linearizable"].valid is not False
     assert verdicts(dated, (["GET", "n"], "2"))["linearizable"].valid is False
 
@@ -119,22 +117,19 @@ def test_another_order_is_found_for_scripts_that_make_keys_which_they_do_not_nam
         (["GET", "job:3"], None, 11, 12),
     )
     assert found["linearizable"].valid is True, found
-    assert found["judged-keys"].why == "3 of 3 written keys were checked"
+    assert found["judged-keys"].evidence["written_keys"] == 3
 
 
 def test_a_key_is_not_judged_because_it_was_read_after_its_last_write() -> None:
     tidy = ["EVAL", RARELY, "1", "n", "tidy"]
     found = verdicts((["SET", "n", "1"], "OK"), (tidy, 5), (["GET", "n"], "7"))
-    assert (
-        found["judged-keys"].why
-        == "1 of 1 written keys could not be checked, because of EVAL (1 key)"
-    )
+    assert found["judged-keys"].evidence["unjudged"] == {"EVAL": 1}
 
 
 def test_a_stream_is_judged_until_the_server_may_trim_it() -> None:
     add = ["XADD", "x", "MAXLEN", "~", "2", "*", "f", "v"]
     two = [(add, "5-1"), (add, "6-1")]
     found = verdicts(*two, (["XLEN", "x"], 2))
-    assert found["judged-keys"].why == "1 of 1 written keys were checked"
+    assert not found["judged-keys"].evidence["unchecked"]
     assert verdicts(*two, (["XLEN", "x"], 1))["kept-writes"].valid is False
     assert verdicts(*two, (add, "7-1"), (["XLEN", "x"], 2))["kept-writes"].valid is True
