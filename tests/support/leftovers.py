@@ -12,6 +12,8 @@ from pathlib import Path
 
 from harness.environments.guard import journals
 
+GUARD = journals.__module__
+
 
 def _out(*argv: str) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
@@ -22,10 +24,12 @@ def snapshot(
 ) -> dict[str, object]:
     """Return the state that must be the same before and after. `namespaces`: those whose rules and
     devices count, too. `client`: of a Docker engine. `folders`: whose files count."""
+    processes = _processes(namespaces)
     state: dict[str, object] = {
         "rules": _out("nft", "list", "ruleset"),
         "journals": [text for text in _journals() if any(str(f) in text for f in folders)],
-        "processes": _processes(namespaces),
+        "processes": sorted(text for text in processes.values() if GUARD not in text),
+        "guards": {pid for pid, text in processes.items() if GUARD in text},
         "files": [text for text in _files(folders) if "/data" in text],
         "var tmp": sorted(p.name for p in Path("/var/tmp").glob("harness-run-*")),
         "uploads": sorted(p.name for p in Path(tempfile.gettempdir()).glob("tmp*.tar*")),
@@ -70,26 +74,30 @@ def _journals() -> list[str]:
     return found
 
 
-def _processes(namespaces: Sequence[str]) -> list[str]:
-    """Return the commands of servers, proxies, guards and watchdogs: of those that these tests have
-    started, and of all in the namespaces."""
+def _processes(namespaces: Sequence[str]) -> dict[str, str]:
+    """Return the command lines, by pid, of the servers, proxies, guards and watchdogs that these
+    tests have started or that run in the namespaces."""
     there = {pid for name in namespaces for pid in _out("ip", "netns", "pids", name).split()}
     mark = f"HARNESS_TESTS={os.getpid()}".encode()
-    found = []
+    found = {}
     for path in Path("/proc").glob("[0-9]*"):
         try:
             command = (path / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
             ours = path.name in there or mark in (path / "environ").read_bytes()
         except OSError:
             continue
+        # Between fork and exec, a child has the command line of its run.
         words = ("-server", "harness.environments", "targets.", "watchdog.sh", "haproxy",
-                 "harness run", " -I -S - harness")  # fmt: skip
+                 "harness run", "short_watchdog run", " -I -S - harness")  # fmt: skip
         if ours and any(word in command for word in words) and "pytest" not in command:
-            found.append(command[:120].strip())
-    return sorted(found)
+            found[path.name] = GUARD if GUARD in command else command[:120].strip()
+    return found
 
 
 def differences(before: dict[str, object], after: dict[str, object]) -> dict[str, object]:
+    """Return the parts of two snapshots that differ. The guard of an earlier run exits by itself
+    at any time, so only a new guard is a difference."""
+    before = before | {"guards": before["guards"] & after["guards"]}
     return {
         name: (before.get(name), after.get(name))
         for name in before.keys() | after.keys()
