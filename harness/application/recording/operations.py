@@ -337,7 +337,7 @@ def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
         whole=connections.until is None,
         commands=connections.commands,
         idle=len(connections.opened) - len(writers),
-        asked=dict(collected.asked.most_common(NAMED)),
+        asked=dict(collected.asked.most_common()),
         written=len(written - collected.anys()) + (verified.keys if verified else 0),
         verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:NAMED]},
