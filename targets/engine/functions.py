@@ -192,6 +192,12 @@ def add(libraries: Libraries, code: bytes, is_late: IsLate | None, *, replace: b
     return name
 
 
+def bodies_of(interpreter: Interpreter, code: bytes, version: Version) -> dict[bytes, Any]:
+    """Run the code of a library; return its Lua functions by lower-case name. Raises `Error`."""
+    _name_of(code)
+    return _Loading(interpreter, code, version).bodies
+
+
 def library_of(libraries: Libraries, function: bytes) -> Library | None:
     name = function.lower()
     return next((each for each in libraries.values() if name in each.functions), None)

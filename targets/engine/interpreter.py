@@ -58,9 +58,16 @@ def _no_attributes(thing: Any, name: Any, setting: bool) -> Any:
 
 class Interpreter:
     """A Lua runtime for many scripts. `functions`: what it has made of each library, by name.
-    `field`: returns a table's own field, as its metatable may contain a script's functions."""
+    `field`: returns a table's own field, as its metatable may contain a script's functions.
 
-    def __init__(self, memory_bytes: int = MEMORY_BYTES_MAX) -> None:
+    With `reports_unspecified`, `on_unspecified` is called with a description whenever a script sees
+    something that may differ on another server, such as the order of a table.
+    """
+
+    def __init__(
+        self, memory_bytes: int = MEMORY_BYTES_MAX, *, reports_unspecified: bool = False
+    ) -> None:
+        self.on_unspecified: Callable[[str], None] | None = None
         self._memory_bytes = memory_bytes
         self.functions: WeakKeyDictionary[Library, dict[bytes, Any]] = WeakKeyDictionary()
         self.compiled = lru_cache(maxsize=1000)(self._compiled)
@@ -81,17 +88,33 @@ class Interpreter:
         python = map(self._callback, (self._is_over, self._more, self._lift, self._set))
         begin, finish, outside, spend = self._load("bounds", memory_bytes, *python)
         self._load("functions", STEPS_MAX, spend, *self._load("patterns"))
-        self._compile, self._run, self._register, self.field, null = self._load(
-            "environment", self._callback(self._library), begin, finish, outside
+        report = self._callback(self._report) if reports_unspecified else None
+        self._compile, self._run, self._register, self.field, null, self._upvalues = self._load(
+            "environment", self._callback(self._library), begin, finish, outside, report
         )
         self.tables = Tables(
             make=lambda pairs: lua.table_from(dict(pairs)),
             is_table=lambda value: lua51.lua_type(value) == "table",
-            pairs=lambda table: list(islice(table.items(), ELEMENTS_MAX + 1)),
+            pairs=self._pairs,
             null=null,
             is_null=lambda value: lua51.lua_type(value) == "userdata",
         )
         self._libraries = libraries(self.tables)
+
+    def _pairs(self, table: Any) -> list[tuple[Any, Any]]:
+        pairs = list(islice(table.items(), ELEMENTS_MAX + 1))
+        is_watched = self.on_unspecified is not None and len(pairs) > 1
+        if is_watched and self.tables.array_of(pairs) is None:
+            self._report(b"the order of a Lua table")
+        return pairs
+
+    def _report(self, what: bytes) -> None:
+        if self.on_unspecified is not None:
+            self.on_unspecified(f"{what.decode()} in a script")
+
+    def upvalues(self, function: Any) -> list[tuple[bytes, bool]]:
+        """Return the variables that a function can reach, each with whether it holds a table."""
+        return list(self._upvalues(function).items())
 
     def _compiled(self, text: bytes, source: bytes) -> Any:
         """Return a text as a Lua function; raises `Error` with Lua's words if it is none."""
@@ -138,6 +161,7 @@ class Interpreter:
             b"text": b"%d.%d.%d" % number, b"number": major << 16 | minor << 8 | patch,
             b"valkey": version.kind == "valkey", b"clock": version.since((7, 4), (8, 0)),
             b"lenient": not version.since((7, 0), (0, 0)),
+            b"shortest": version.since((7, 2), (7, 2)),
         })  # fmt: skip
 
     # --- what Lua calls

@@ -18,7 +18,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from targets.engine.resp import Error
+from targets.engine.resp import Error, number_text
 
 ELEMENTS_MAX = 500_000  # of what is encoded or decoded
 TABLE = 8  # elements
@@ -114,6 +114,7 @@ def libraries(tables: Tables) -> dict[str, dict[str, Callable[..., Any]]]:
     """Return {library: {name: function}}."""
     return {
         "redis": {
+            "argument": lambda number: number_text(float(number), shortest=True),
             "sha1hex": lambda text=None, *_: (
                 hashlib.sha1(_text(text, "sha1hex")).hexdigest().encode()
             ),

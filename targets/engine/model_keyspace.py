@@ -13,13 +13,12 @@ recording began, and those that a command changes which this engine lacks.
 from __future__ import annotations
 
 import random
-import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
-from targets.engine.frozen import Deadline, Frozen, copied
+from targets.engine.frozen import Deadline, copied
 from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all, unnoticed
 from targets.engine.model_choices import (
     MAY_BE_CHOSEN,
@@ -31,11 +30,9 @@ from targets.engine.model_expiry import EXPIRY_RULES, has_due_fields, run_with_d
 from targets.engine.model_listings import LISTINGS, differences
 from targets.engine.model_protocol import NEVER_MS, Sent
 from targets.engine.model_replies import COUNTING, SEARCHES, agrees, capitals, is_error, reply_of
-from targets.engine.model_scripts import Script
 from targets.engine.model_streams import STREAM_RULES
-from targets.engine.model_uncertain_streams import is_uncertain
 from targets.engine.protocol import Context
-from targets.engine.resp import Error, to_resp2
+from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.values import Hash, Set, Value
@@ -51,22 +48,27 @@ _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
-SCRIPTS: Final = frozenset({"EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO"})
-# Those with which it refuses a script, so that no part of it was executed.
-_REFUSED: Final = frozenset(
-    {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
-     "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
-)  # fmt: skip
-_TIMED: Final = re.compile(rb"(?i)\b(time|p?ttl|p?expiretime)\b")  # commands that tell the time
-TIMELESS: Final = 5  # calls of a script after which it is not expected to ask for the time
 _NO_CHANCE: Final = random.Random(0)
 Keys = Collection[bytes]
+Times = tuple[int, int | None]  # of the call and of the reply, in Unix milliseconds
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
 
 
 def encoded(words: Iterable[Any]) -> tuple[bytes, ...]:
     """Return a command as a server gets it."""
     return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])
+
+
+def decoded(command: Command) -> tuple[Any, ...]:
+    """Return a command as a history stores it."""
+    return tuple(map(_decoded, command))
+
+
+def _decoded(argument: bytes) -> Any:
+    try:
+        return argument.decode()
+    except UnicodeDecodeError:
+        return (argument.decode("latin-1"),)
 
 
 class Copy(NamedTuple):
@@ -84,8 +86,7 @@ class Keyspace:
     what they held before; who calls `execute` empties it. `reasons`: by key the last command that
     could not be followed. `lapsed`: how many have expired. `clustered`: a node lists only its own
     keys. `shared`: there may be keys that no operation has used. `strangers`: so may there be since
-    an operation that could not be followed. `timeless`: how often scripts that could ask for the
-    time did not."""
+    an operation that could not be followed."""
 
     def __init__(
         self,
@@ -94,11 +95,9 @@ class Keyspace:
         unknown: Iterable[bytes] = (),
         watches: Iterable[Watch] = (),
         broken: Iterable[str] = (),
-        scripts: dict[bytes, bytes] | None = None,
     ) -> None:
-        """`slack_ms`: by how much clocks may err. `scripts`: texts by their SHA-1."""
+        """`slack_ms`: by how much clocks may err."""
         self.state = State(sharded=True, version=version)
-        self.state.scripts = {} if scripts is None else scripts
         self.unknown = set(unknown)
         self.watches = dict(watches)
         self.broken = set(broken)
@@ -106,7 +105,6 @@ class Keyspace:
         self.used: dict[bytes, Copy] = {}
         self.reasons: dict[bytes, str] = {}
         self.lapsed = 0
-        self.timeless: dict[bytes, int] = {}
         self.clustered = False
         self.shared = False
         self.strangers = False
@@ -251,7 +249,7 @@ class Keyspace:
 
     # --- commands
 
-    def run(self, words: Any, seen: Any, known: bool, times: tuple[int, int | None]) -> bool:
+    def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
         """Execute one command; return whether its reply is right. Without `known`, the command was
         executed but its reply was not seen."""
         command = encoded(words)
@@ -262,8 +260,7 @@ class Keyspace:
                 self.forget({*command[1:2], *named}, str(words[0]).upper())
                 self.strangers = True
             return True
-        scripted = entry.name in SCRIPTS
-        if not scripted and is_error(seen) and seen[0][1] not in _OF_DATA:
+        if is_error(seen) and seen[0][1] not in _OF_DATA:
             return True
         try:
             keys = entry.keys_of(command)
@@ -273,8 +270,6 @@ class Keyspace:
         if ends:
             self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
         sent = Sent(entry, command, words, keys, seen, known, *times)
-        if scripted:
-            return self._script(sent)
         if self.unknown and not self.unknown.isdisjoint(keys):
             return self._learnt(sent)
         if self._fields_expire:
@@ -290,21 +285,13 @@ class Keyspace:
             return self._learnt(sent)
         return _RULES.get(sent.entry.name, Keyspace.check)(self, sent)
 
-    def _script(self, sent: Sent) -> bool:
-        """Execute a script. The interpreter calls the engine directly, which would take the
-        uncertain parts of a value for facts."""
-
-        def is_inexact(value: Value | None) -> bool:
-            return is_uncertain(value) or has_due_fields(value, sent)
-
-        name = sent.entry.name
-        self.forget([key for key in sent.keys if is_inexact(self.state.values.get(key))], name)
-        right = run_script(self, sent)
-        if any(is_inexact(before.value) for before in self.used.values()):
-            self.forget({*sent.keys, *self.used}, name)
-            self.strangers = True
-            return True
-        return right
+    def apply(self, command: Command, times: Times) -> None:
+        """Execute a command of a script without knowing its reply."""
+        entry = find(self.commands, command)
+        if entry is not None and entry.name in FLUSHES:
+            self.clear()
+        elif entry is not None and entry.write:
+            self.run(decoded(command), None, False, times)
 
     def skip(self, sent: Sent) -> bool:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""
@@ -519,94 +506,3 @@ def _made_by(name: str, command: tuple[bytes, ...], seen: Any) -> tuple[bytes, .
     if whole is None:
         return None
     return (whole, key, *content) if content else ()
-
-
-# --- script calls
-
-
-def run_script(keyspace: Keyspace, sent: Sent) -> bool:
-    """Execute a script, which may use keys that it does not declare."""
-    command, seen = sent.command, sent.seen
-    if is_error(seen) and seen[0][1] in _REFUSED:
-        return True
-    by_sha = sent.entry.name.startswith("EVALSHA")
-    text = keyspace.state.scripts.get(command[1].lower()) if by_sha else command[1]
-    if text is None:
-        keyspace.forget(sent.keys, sent.entry.name)
-        keyspace.strangers = True
-        return True
-
-    asks = keyspace.timeless.get(text, 0) < TIMELESS and _TIMED.search(text) is not None
-    late = _at_the_latest(keyspace, sent, text) if asks else None
-    if late is not None:  # it can't have been executed earlier than this
-        sent = sent._replace(called=sent.called - keyspace.slack_ms)
-    call = _scripted(keyspace, sent, text, sent.called)
-    reply = call.run(command)
-    shown = keyspace.shown(sent.words, reply)
-    if asks and not call.timed:
-        keyspace.timeless[text] = keyspace.timeless.get(text, 0) + 1
-    by_time = _differing(keyspace, late[1]) if late is not None and call.timed else ()
-    # Versions differ in how they name an error within a script, and it may make up its own.
-    fits = (
-        not sent.known
-        or shown == seen
-        or (is_error(shown) and is_error(seen))
-        or call.reorders(shown, seen)
-        or (late is not None and call.timed and shown != late[0])
-    )
-    if (
-        call.chance
-        or (call.timed and late is None)
-        or (
-            call.listed
-            and (keyspace.unknown or keyspace.clustered or keyspace.shared or keyspace.strangers)
-        )
-        or not keyspace.unknown.isdisjoint(call.needed)
-        or (isinstance(reply, Error) and not is_error(seen))
-        or (not fits and call.excuses(shown, seen))
-    ):
-        if not sent.entry.name.endswith("_RO"):
-            keyspace.forget({*sent.keys, *call.writes}, sent.entry.name)
-            keyspace.strangers = keyspace.strangers or bool(call.writes)
-        return True
-    lasted = sent.lasted + (0 if late is None else keyspace.slack_ms)
-    keyspace.wrote(call.writes, lasted, call.writes.keys() - call.changed)
-    keyspace.forget(call.stamped, "XADD in scripts")
-    keyspace.forget(keyspace.unknown.intersection(call.writes))
-    keyspace.forget(by_time, "the time in scripts")
-    return fits
-
-
-def _scripted(keyspace: Keyspace, sent: Sent, text: bytes, time_ms: int) -> Script:
-    def note(key: bytes) -> None:
-        if key not in sent.keys and key not in keyspace.used:
-            keyspace.used[key] = keyspace.copy(key)
-
-    return Script(keyspace.state, keyspace.commands, Context(time_ms, _NO_CHANCE), text, note)
-
-
-def _at_the_latest(
-    keyspace: Keyspace, sent: Sent, text: bytes
-) -> tuple[Any, dict[bytes, Any]] | None:
-    """Return what a script would reply, and leave in its keys, if it was executed as late as
-    possible; None if nobody knows when that is. What comes out then, and as early as possible,
-    came out in between, too."""
-    if sent.returned is None:
-        return None
-    before = {key: keyspace.copy(key) for key in sent.keys}
-    end = sent.returned + keyspace.slack_ms + keyspace.spread(sent.keys)
-    call = _scripted(keyspace, sent, text, end)
-    shown = keyspace.shown(sent.words, call.run(sent.command))
-    held = {key: _held(keyspace, key) for key in {*before, *keyspace.used, *call.writes}}
-    keyspace.put_back({**keyspace.used, **before})
-    return shown, held
-
-
-def _differing(keyspace: Keyspace, held: Mapping[bytes, Any]) -> list[bytes]:
-    """Return the keys that hold something else."""
-    return [key for key, value in held.items() if _held(keyspace, key) != value]
-
-
-def _held(keyspace: Keyspace, key: bytes) -> Any:
-    value = keyspace.state.values.get(key)
-    return None if value is None else Frozen(copied(value))

@@ -8,13 +8,14 @@ have expired, both states are possible, which saves an operation for each time t
 
 from __future__ import annotations
 
-import random
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
+from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
+from targets.engine import functions
 from targets.engine.commands import commands_of
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
 from targets.engine.model import AnyOf, any_of
@@ -22,29 +23,29 @@ from targets.engine.model_direct import Direct
 from targets.engine.model_keyspace import (
     FLUSHES,
     OTHER,
-    SCRIPTS,
     WATCH,
     Copy,
     Keyspace,
     Watch,
     encoded,
 )
+from targets.engine.model_lua import FirstCommand
 from targets.engine.model_parts import Differences, differences
 from targets.engine.model_protocol import NEVER_MS
 from targets.engine.model_replies import reply_of
-from targets.engine.model_scripts import FirstCommand
+from targets.engine.model_scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
 from targets.engine.model_values import Given, given, shown
 from targets.engine.model_waits import alone, served
-from targets.engine.protocol import Context
 from targets.engine.resp import Error
 from targets.engine.state import State
-from targets.engine.table import CommandSpec, find
+from targets.engine.table import CommandSpec, find, merged
+from targets.engine.values import Library
 from targets.engine.version import REFERENCE, Version, names_version, unjudged, version_named
 from targets.engine.words import bytes_of
 
 STEPS_KEPT: Final = 100_000
 NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
-WRITING: Final = frozenset({"EVAL", "EVALSHA", "PFCOUNT"})  # though COMMAND does not say so
+WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
 _SEVERAL: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
 KINDS: Final = ("read", "write", "script", "exec", OTHER)
@@ -78,10 +79,9 @@ class RecordedCommands:
         self.slack_ms = slack_ms
         self.clustered = False
         self.shared = False
-        self._timeless: dict[bytes, int] = {}
-        self._commands = commands_of(version)
+        self._commands = merged([commands_of(version), functions.COMMANDS])
         self.is_engine = False
-        self.scripts: dict[bytes, bytes] = {}  # texts by their SHA-1
+        self._programs = Programs(self._commands, {})
 
     @classmethod
     def of(cls, server: str) -> RecordedCommands:
@@ -98,9 +98,27 @@ class RecordedCommands:
     # --- what was recorded
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
-        """Note the texts of scripts, by their SHA-1."""
-        self.scripts = {sha.encode(): bytes_of(text) for sha, text in scripts.items()}
+        """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        self._programs = Programs(self._commands, scripts)
         self.step.cache_clear()
+
+    def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
+        """Return the commands that a call of a script executed; None if they were not observed."""
+        call = self._programs.call(words)
+        return None if call is None else call.trace
+
+    def is_bounded(self, words: Sequence[Any]) -> bool:
+        """Return whether the keys that an operation may write are known without executing it."""
+        return all(map(self._programs.is_bounded, words[2] if words[0] == "EXEC" else (words,)))
+
+    def functions_in(self, code: bytes) -> Container[bytes] | None:
+        """Return the lower-case names of a library's functions; None if it cannot be loaded."""
+        libraries: dict[bytes, Library] = {}
+        try:
+            name = functions.add(libraries, code, None, replace=False)
+        except Error:
+            return None
+        return libraries[name].functions
 
     def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the server has no
@@ -116,7 +134,7 @@ class RecordedCommands:
         if "pcall" in text:  # which goes on after it was refused
             return False
         state = State(sharded=True, version=self.version)
-        call = FirstCommand(state, self._commands, Context(0, random.Random(0)))
+        call = FirstCommand(state, self._commands)
         call.run((b"EVAL", text.encode(), *encoded(words[2:])))
         return bool(call.is_write)
 
@@ -136,6 +154,10 @@ class RecordedCommands:
             return encoded(words[2:])
         if words[0] == "EXEC":
             return tuple({key: None for each in words[2] for key in self.keys_of("write", each)})
+        if words[0] == FUNCTION:
+            return (LIBRARIES_KEY,)
+        if (trace := self._programs.trace(words)) is not None:
+            return trace.keys
         command = encoded(words)
         entry = find(self._commands, command)
         return () if entry is None else tuple(_keys_of(entry, command))
@@ -202,9 +224,9 @@ class RecordedCommands:
 
     def keyspace(self, unknown: Iterable[bytes] = ()) -> Keyspace:
         """Return an empty database, to be changed in place; some keys may hold anything."""
-        made = Keyspace(self.version, self.slack_ms, unknown, scripts=self.scripts)
+        made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
         made.clustered, made.shared = self.clustered, self.shared
-        made.timeless = self._timeless
+        made.programs = self._programs
         return made
 
     def direct(self, keyspace: Keyspace) -> Direct:
@@ -301,13 +323,15 @@ class RecordedCommands:
     def _may_use_others(self, words: Sequence[Any]) -> bool:
         """Return whether an operation may use keys that it does not name."""
         commands = words[2] if words[0] == "EXEC" else (words,)
-        return any(str(each[0]).upper() in WHOLE for each in commands)
+        return any(
+            str(each[0]).upper() in WHOLE and not self._programs.trace(each) for each in commands
+        )
 
     def _thawed(self, state: Known, items: Iterable[Item], *, changing: bool) -> Keyspace:
-        made = Keyspace(
-            self.version, self.slack_ms, state.unknown, state.watches, state.broken, self.scripts
+        made = ScriptedKeyspace(
+            self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
-        made.timeless = self._timeless
+        made.programs = self._programs
         thaw(made.state, items, changing=changing)
         return made
 

@@ -29,6 +29,7 @@ from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
 from harness.application.checking.replay import Replay
 from harness.application.checking.search import Found, Search
+from harness.application.checking.unnamed_keys import widen
 from harness.application.checking.write_coverage import (
     TrackingReplay,
     UncheckedWrites,
@@ -113,6 +114,7 @@ class Judgement:
             operations[:] = without_model_defects(operations, recorded)
             keys = {key for op in operations for key in op.keys}
             unknown = _unknown_before(keys, database, seen)
+            widen(operations, model, unknown)
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts

@@ -19,6 +19,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.script_events import as_sent
 from harness.history.sentences import counted
 from harness.violations import TYPES
 
@@ -128,7 +129,7 @@ class SentAgain:
         by_words: dict[object, list[Pair]] = {}
         for p in recorded.pairs:
             if p.invoke.f not in ("read", "other"):
-                words = p.invoke.value[1][0]
+                words = as_sent(p.invoke.value[1][0])
                 # Numbers of WATCHes are those of the recording.
                 sent = words[2] if words[0] == "EXEC" else words
                 by_words.setdefault(freeze(sent), []).append(p)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from harness.checkers.claims.findings import answered_by, ended
 from harness.history.operations import Pair
+from harness.history.script_events import as_sent
 
 CONNECTIONS: Final = 1_000_000  # processes with the same remainder are of one connection
 WORDS: Final = 48  # characters of a command, after its name and key
@@ -38,7 +39,7 @@ def is_error(reply: Any) -> bool:
 
 def told(pair: Pair) -> str:
     """Return a command as the application sent it, shortened."""
-    words = pair.value[1][0]
+    words = as_sent(pair.value[1][0])
     if words[0] == "EXEC":
         inside = "; ".join(_command(each) for each in words[2][:3])
         return f"MULTI {inside}{'; …' if len(words[2]) > 3 else ''} EXEC"

@@ -15,7 +15,8 @@ class Keyspace(Protocol):
     of which one has. `unknown`: the keys that may hold anything; `reasons`: by key the last command
     that could not be followed. `written`: the keys that have changed; `used`: those that scripts
     have used without naming them, with what they held before; who calls `execute` empties it.
-    `strangers`: whether there may be keys that no operation has named.
+    `strangers`: whether there may be keys that no operation has named. `unbounded`: whether a
+    script may have written any key.
     """
 
     watches: dict[str, frozenset[bytes]]
@@ -25,6 +26,7 @@ class Keyspace(Protocol):
     written: set[bytes]
     used: dict[bytes, Any]
     strangers: bool
+    unbounded: bool
 
     @property
     def keys(self) -> list[bytes]:
@@ -98,7 +100,15 @@ class ServerModel(Model, Protocol):
         ...
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
-        """Note the texts of scripts, by their SHA-1."""
+        """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        ...
+
+    def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
+        """Return the commands that a call of a script executed; None if they were not observed."""
+        ...
+
+    def is_bounded(self, words: Sequence[Any]) -> bool:
+        """Return whether the keys that an operation may write are known without executing it."""
         ...
 
     def bound(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:

@@ -16,6 +16,7 @@ from harness.history.operations import NO_REPLY, Pair
 
 NOBODY: Final = -1
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
+_CALLS: Final = "EVAL", "FCALL"  # how the names of commands that run scripts begin
 
 
 class Done(msgspec.Struct, eq=False, gc=False):
@@ -42,7 +43,7 @@ class Done(msgspec.Struct, eq=False, gc=False):
     def is_scripted(self) -> bool:
         """Whether it may use keys that it does not name, which its execution tells."""
         if self.f == "exec":
-            return any(str(words[0]).startswith("EVAL") for words in self.value[0][2])
+            return any(str(words[0]).startswith(_CALLS) for words in self.value[0][2])
         return self.f == "script"
 
     @property

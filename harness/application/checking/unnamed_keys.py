@@ -7,8 +7,76 @@ a flush that came after all of these ends it.
 
 from __future__ import annotations
 
-from harness.application.checking.model import Keyspace
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from harness.application.checking.execution import tried
+from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
+
+
+def widen(operations: Sequence[Done], model: ServerModel, unknown: Iterable[bytes]) -> None:
+    """Turn the scripts that may have written any key into `other` operations on those keys.
+
+    These are the scripts without a trace whose source does not limit their keys, from the first
+    that the model cannot follow. A script gets only the keys of the operations before, during and
+    after it, because a key stays unknown until an operation uses it.
+
+    Args:
+        operations: The operations on one database, in order of invocation.
+        model: The model of the server.
+        unknown: The keys that may have had a value before the first operation.
+    """
+    candidates = {op.call: op for op in operations if not model.is_bounded(op.value[0])}
+    first = _first_unbounded(operations, candidates, model.keyspace(unknown))
+    if first is None:
+        return
+    scripts = [op for op in candidates.values() if op.ret > first.call]
+    answered = [op for op in scripts if op.known]
+    calls = [op.call for op in answered]
+    ends = list(accumulate((op.ret for op in answered), max))
+    keys = {op.call: set(op.keys) for op in scripts}
+    for op in operations:
+        before, after = bisect_left(ends, op.call) - 1, bisect_left(calls, op.ret)
+        for script in answered[max(before, 0) : after + 1]:
+            keys[script.call] |= op.keys
+    everything = {key for op in operations for key in op.keys}
+    for op in scripts:
+        op.f, op.keys = "other", frozenset(keys[op.call] if op.known else everything)
+        changed = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
+        op.value = (op.value[0], changed, *op.value[2:])
+
+
+def _first_unbounded(
+    operations: Sequence[Done], candidates: dict[int, Done], keyspace: Keyspace
+) -> Done | None:
+    """Return the first candidate that may have written any key, in the order of the replies."""
+
+    def position(op: Done) -> int:
+        return op.ret if op.known else op.call
+
+    last = max(map(position, candidates.values()), default=-1)
+    for op in sorted((op for op in operations if position(op) <= last), key=position):
+        if op.f == "other" and op.call in candidates:
+            return op
+        if op.known:
+            tried(keyspace, op)
+        elif op.call in candidates:
+            _try_unanswered(keyspace, op)
+        if keyspace.unbounded:
+            return op
+    return None
+
+
+def _try_unanswered(keyspace: Keyspace, op: Done) -> None:
+    """Execute an operation and undo it; `keyspace.used` then has the keys that it did not name."""
+    before = {key: keyspace.copy(key) for key in op.keys}
+    watches, broken = dict(keyspace.watches), set(keyspace.broken)
+    keyspace.used.clear()
+    keyspace.execute(op.f, op.value, op.known)
+    keyspace.put_back({**keyspace.used, **before})
+    keyspace.watches, keyspace.broken = watches, broken
 
 
 class Strangers:
@@ -38,14 +106,8 @@ class Strangers:
     def _extend(self, op: Done) -> None:
         """Add the keys to an operation without an answer that its scripts would use now without
         naming them: it may have written these."""
-        keyspace = self._keyspace
-        before = {key: keyspace.copy(key) for key in op.keys}
-        watches, broken = dict(keyspace.watches), set(keyspace.broken)
-        keyspace.used.clear()
-        keyspace.execute(op.f, op.value, op.known)
-        op.keys |= keyspace.used.keys()
-        keyspace.put_back({**keyspace.used, **before})
-        keyspace.watches, keyspace.broken = watches, broken
+        _try_unanswered(self._keyspace, op)
+        op.keys |= self._keyspace.used.keys()
 
     def end(self, op: Done) -> None:
         """Hear of an operation that was answered, and executed."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from itertools import chain, count, pairwise
@@ -11,18 +12,26 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.application.recording.conversations import Exchange
+from harness.application.recording import libraries
+from harness.application.recording.conversations import Exchange, Trace
 from harness.application.recording.keys import Keys
 from harness.application.recording.listings import LISTING, SCAN, Iterations
 from harness.application.recording.replies import Replies
 from harness.application.recording.resp import Words, error_of, reply_of, shaped
-from harness.application.recording.scripts import BY_TEXT, FLUSHALL, SCRIPTS, Scripts
+from harness.application.recording.scripts import (
+    BY_TEXT,
+    FLUSHALL,
+    FUNCTION_CALLS,
+    SCRIPTS,
+    Scripts,
+)
 from harness.application.recording.server import Server
 from harness.application.recording.sessions import Sent, Session, Watch
 from harness.application.recording.shapes import misshapen
 from harness.application.recording.values import LONG, Long, commands_in, with_long, word_of
 from harness.clients import DEFINITE_CODES, Form, outcome_of
 from harness.history.operations import NO_REPLY, OpType
+from harness.history.script_events import CALLING, LIBRARIES_DATABASE, LIBRARIES_KEY
 
 # Errors that are results: the server has executed the command, and the model knows them.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
@@ -35,11 +44,14 @@ SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # concern all keys, as DEBUG POPULATE d
 ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}  # may write, but replicas execute them, too
 # Stands for the keys of scripts that declare none: all of their database.
 ANY: Final = b"(any key)"
+NO_KEY: Final = b"(no key)"  # the group of traced scripts that used none
+DATABASES: Final = 16  # by default
+_WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
 KEY_MAX: Final = 1024  # bytes of a word that may be a key
 # Commands that name no keys, of which models of data may know nothing.
 KEYLESS: Final = frozenset(
     b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
-    b"FCALL_RO FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
+    b"FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
     b"PFSELFTEST PING PSUBSCRIBE PSYNC PUBLISH PUBSUB PUNSUBSCRIBE QUIT RANDOMKEY READONLY "
     b"READWRITE REPLCONF REPLICAOF ROLE SAVE SCAN SCRIPT SELECT SENTINEL SHUTDOWN SLAVEOF SLOWLOG "
     b"SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC TIME UNSUBSCRIBE UNWATCH WAIT WAITAOF".split()
@@ -79,12 +91,14 @@ class Sweep(msgspec.Struct):
 
 class Use(NamedTuple):
     """How a command uses keys. `f`: the kind of operation that it is alone. `writes`: it may write;
-    `needs_primary`: a replica refuses it."""
+    `needs_primary`: a replica refuses it. `trace`: what a script executed, if the model can execute
+    that too."""
 
     f: str
     keys: tuple[int, ...]
     writes: bool
     needs_primary: bool = False
+    trace: Trace | None = None
 
 
 class Collected:
@@ -112,15 +126,19 @@ class Collected:
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         sent = Sent(session.database, exchange.words, exchange.at)
-        use = self._use(exchange.name, sent)
+        use = self._use(exchange.name, sent, exchange.traces[0] if exchange.traces else None)
         if use is None:
             if not self._lists(session, exchange, sent):
                 self._keyless(session, exchange, sent)
             return
-        made = _performed(use, self._words(sent, use.keys), session, exchange)
-        self._finish(made, exchange, "script" if use.f == "script" else "command")
+        here = use if use.f != "other" else use._replace(keys=self._in(sent.database, use.keys))
+        made = _performed(here, self._words(sent, use, session, exchange), session, exchange)
+        self._finish(made, exchange, "script" if exchange.name in SCRIPTS else "command")
         if use.f == "other":
             self._note_odd(made, [sent])
+            for key in use.keys if here.keys != use.keys else ():
+                if key not in here.keys:
+                    self.operations.append(replace(made, keys=(key,)))
         if exchange.name in (b"MOVE", b"COPY"):
             self._note_elsewhere([sent], made)
 
@@ -138,9 +156,10 @@ class Collected:
         kept: list[int] = []
         uses: list[Use] = []
         divided = False  # by a command on whole databases, which is an operation of its own
+        traces = iter(exchange.traces or ())
         for number, sent in enumerate(commands):
             name = sent.words[0].upper()
-            use = self._use(name, sent)
+            use = self._use(name, sent, next(traces, None) if name in SCRIPTS else None)
             if use is None:
                 swept = self._keyless(session, exchange, sent, number)
                 divided = divided or (swept and bool(uses))
@@ -155,7 +174,10 @@ class Collected:
             by_database.setdefault(self.keys.names[key][0], []).append(key)
         followed = len(by_database) == 1 and all(use.f != "other" for use in uses) and not divided
         numbers = tuple(watch.number for watch in watches)
-        texts = [self._words(commands[i], use.keys) for i, use in zip(kept, uses, strict=True)]
+        texts = [
+            self._words(commands[i], use, session, exchange)
+            for i, use in zip(kept, uses, strict=True)
+        ]
         for keys in by_database.values():
             writes, refused = any(u.writes for u in uses), any(u.needs_primary for u in uses)
             whole = Use("exec" if followed else "other", tuple(keys), writes, refused)
@@ -167,7 +189,7 @@ class Collected:
 
     # --- commands
 
-    def _use(self, name: bytes, sent: Sent) -> Use | None:
+    def _use(self, name: bytes, sent: Sent, trace: Trace | None) -> Use | None:
         """Return how a command uses keys, None if it names none."""
         if name in KEYLESS or name in SWEEPING:
             return None
@@ -176,6 +198,8 @@ class Collected:
         if found is None:
             return Use("other", self._numbers(sent.database, _probable_keys(name, words)), True)
         writes, named = found
+        if trace is not None and (use := self._traced(sent.database, named, trace)) is not None:
+            return use
         if not named:
             if name not in SCRIPTS or name.endswith(b"_RO"):
                 return None
@@ -185,24 +209,57 @@ class Collected:
         refused = writes and name not in ANYWHERE
         return Use(f, self._numbers(sent.database, named), writes, refused)
 
+    def _traced(self, database: int, declared: Sequence[bytes], trace: Trace) -> Use | None:
+        """Return how a script used keys according to its trace; None if the trace does not name
+        them all."""
+        keys: dict[int, None] = {}
+        selected, writes, f = database, False, "script"
+        for words in trace:
+            name = words[0].upper()
+            if (
+                name == b"SELECT"
+            ):  # a failed one looks the same, so its database must be a usual one
+                if len(words) != 2 or not words[1].isdigit() or int(words[1]) >= DATABASES:
+                    return None
+                selected, f = int(words[1]), "other"
+            elif name not in KEYLESS:
+                use = self._server.use_of(words)
+                if use is None or name in SWEEPING or _target(words) is not None:
+                    return None
+                writes = writes or use[0]
+                keys.update(dict.fromkeys(self._numbers(selected, use[1])))
+        if not self._in(database, tuple(keys)):  # an operation belongs to a group of keys
+            keys.update(dict.fromkeys(self._numbers(database, declared or (NO_KEY,))))
+        return Use(f, tuple(keys), writes, writes, trace)
+
+    def _in(self, database: int, keys: Sequence[int]) -> tuple[int, ...]:
+        return tuple([key for key in keys if self.keys.names[key][0] == database])
+
     def _numbers(self, database: int, named: Sequence[bytes]) -> tuple[int, ...]:
         if len(named) == 1:
             return (self.keys.number(database, named[0]),)
         return tuple(dict.fromkeys([self.keys.number(database, key) for key in named]))
 
-    def _words(self, sent: Sent, keys: Sequence[int]) -> tuple[Any, ...]:
+    def _words(self, sent: Sent, use: Use, session: Session, exchange: Exchange) -> tuple[Any, ...]:
         """Return the words of a command as histories have them."""
         words = sent.words
         name = words[0].upper()
-        if name in SCRIPTS:
-            sha = words[1].decode("latin-1").lower()
+        if name in FUNCTION_CALLS and len(words) > 1:
+            number = self.scripts.function_call(words[1], _period(session, exchange), use.trace)
+            words = (name, b"%b#%d" % (words[1], number), *words[2:])
+        elif name in SCRIPTS and len(words) > 1:
+            sha = words[1].decode("latin-1").lower().replace("#", "?")
             if name in BY_TEXT:
                 name, sha = BY_TEXT[name].encode(), self.scripts.learn(words[1])
             self.scripts.used.add(sha)
+            if use.trace is not None:
+                sha += f"#{self.scripts.script_call(use.trace)}"
             words = (name, sha.encode(), *words[2:])
         if max(map(len, words)) <= LONG:
             return tuple(map(word_of, words))
-        names = {self.keys.names[key][1] for key in keys}
+        names = {self.keys.names[key][1] for key in use.keys}
+        if name in FUNCTION_CALLS:
+            names.add(words[1])
         return with_long(words, sent.at, names, self._shown)
 
     def _shown(self, content: bytes) -> str:
@@ -245,6 +302,8 @@ class Collected:
             self.asked[name.decode("latin-1")] += 1
             if name == b"SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
                 self.scripts.learn(words[2])
+            elif name == b"FUNCTION" and len(words) > 1:
+                self._function(session, exchange, words, place)
             return False
         if not _may_have_happened(exchange.reply, place):
             return False
@@ -259,6 +318,34 @@ class Collected:
         made.type, made.error, _ = _outcome(exchange, "command", writes=True)
         made.reply = "OK"
         return made.type != "fail"
+
+    def _function(
+        self, session: Session, exchange: Exchange, words: Words, place: int | None
+    ) -> None:
+        """Note a command FUNCTION that changes or lists the libraries."""
+        action = words[1].upper()
+        if action in libraries.CHANGING and _may_have_happened(exchange.reply, place):
+            change = libraries.change_of(words)
+            use = Use("other" if change is None else "write", self._libraries(), True, True)
+            made = _performed(use, change or ("FUNCTION", word_of(action)), session, exchange)
+            made.type, made.reply = ("ok", "OK") if exchange.reply else ("info", None)
+            made.error = None if exchange.reply else NO_REPLY
+            self.operations.append(made)
+            period = _period(session, exchange)
+            if action == b"LOAD":
+                sha, functions = self.scripts.learn(words[-1]), self._server.functions_in(words[-1])
+                self.scripts.loads.append(libraries.Load(period, sha, functions))
+            elif action == b"RESTORE":
+                self.scripts.loads.append(libraries.Load(period, None, None))
+        elif tuple(map(bytes.upper, words)) == libraries.LISTING and place is None:
+            reply = libraries.listed(exchange.reply and reply_of(exchange.reply))
+            if reply is not None:
+                use = Use("read", self._libraries(), False)
+                made = _performed(use, tuple(map(word_of, libraries.LISTING)), session, exchange)
+                self.operations.append(replace(made, reply=reply))
+
+    def _libraries(self) -> tuple[int, ...]:
+        return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
     def _note_elsewhere(self, commands: Sequence[Sent], here: Performed) -> None:
         """Note that the commands of an operation may have changed keys of other databases, too."""
@@ -312,32 +399,46 @@ class Collected:
             database = self.keys.names[named[0]][0] if named else 0
             made.keys = tuple(key for key in named if self.keys.names[key][0] == database)
         self._odd.clear()
-        anys = self.anys()
-        databases = frozenset(database for database, _ in self.keys.names)
+        self.scripts.find_libraries()
+        anys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
+        databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
+        for sweep in self.sweeps:
+            sweep.databases = databases if sweep.databases is None else sweep.databases
         for made in self.operations:
-            left = self._left(made) if self.scripts.used else set()
+            left = self._left(made) if made.f not in ("read", "write") else set()
             if not left <= {FLUSHALL}:
                 made.f = "other"
             if made.f == "other" and (left - {None} or not anys.isdisjoint(made.keys)):
-                self.sweeps.append(Sweep(made, None))
+                self.sweeps.append(Sweep(made, databases))
+            elif None in left:
+                self.sweeps.append(Sweep(made, frozenset({self.keys.names[made.keys[0]][0]})))
             elif left == {FLUSHALL}:  # in its own database, the script is followed
                 others = databases - {self.keys.names[made.keys[0]][0]}
                 self.sweeps.append(Sweep(replace(made, f="other"), others))
+
+    def _untraced(self, made: Performed) -> list[Sequence[Any]]:
+        """Return the calls in an operation that may have written and have no trace."""
+        return [
+            command
+            for command in commands_in(made.words)
+            if command[0] in _WRITING_CALLS
+            and len(command) > 1
+            and not self.scripts.is_traced(command)
+        ]
 
     def _left(self, made: Performed) -> set[str | None]:
         """Return by which commands the scripts of an operation may use other databases, with None
         if nobody saw the text of one."""
         found: set[str | None] = set()
-        for each in commands_in(made.words) if made.f not in ("read", "write") else ():
-            if str(each[0]).startswith("EVALSHA"):
-                leaves = self.scripts.leaves(each)
-                found |= {None} if leaves is None else leaves
+        for command in self._untraced(made):
+            leaves = self.scripts.leaves(command)
+            found |= {None} if leaves is None else leaves
         return found
 
     def needs_primary(self, made: Performed) -> bool:
         """Return whether a replica would have refused an operation for a script in it, whatever its
         data."""
-        return any(
+        return made.needs_primary or any(
             command[0] == "EVALSHA"
             and (text := self.scripts.text(command[1])) is not None
             and self._server.begins_with_write(
@@ -347,17 +448,27 @@ class Collected:
         )
 
     def scripted(self) -> list[int]:
-        """Return the databases in which scripts may have written."""
+        """Return the databases in which scripts may have written keys that no trace names."""
         found = {
             self.keys.names[made.keys[0]][0]
             for made in self.operations
-            if made.writes and any(each[0] == "EVALSHA" for each in commands_in(made.words))
+            if made.writes and self._untraced(made)
         }
         return sorted(found)
 
     def anys(self) -> set[int]:
-        """Return the numbers that stand for all keys of a database."""
-        return {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
+        """Return the numbers that stand for no single key: for all keys of a database, or for the
+        libraries."""
+        return {
+            number
+            for number, (database, name) in enumerate(self.keys.names)
+            if name == ANY or database == LIBRARIES_DATABASE
+        }
+
+
+def _period(session: Session, exchange: Exchange) -> libraries.Period:
+    returned = math.inf if exchange.reply is None else exchange.returned
+    return libraries.Period(session.node, exchange.called, returned)
 
 
 def _probable_keys(name: bytes, words: Words) -> Words:

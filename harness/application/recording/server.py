@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any, Protocol
 
 
@@ -17,6 +17,10 @@ class Server(Protocol):
     def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
         """Return whether a replica would have refused a script, whatever its data. `words`: the
         command by which it was called."""
+        ...
+
+    def functions_in(self, code: bytes) -> Container[bytes] | None:
+        """Return the lower-case names of a library's functions; None if it cannot be loaded."""
         ...
 
     def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:

@@ -1,11 +1,12 @@
 -- The environment of scripts and functions. Takes library, which calls a function of
--- `lua_libraries`, and begin, finish and outside of bounds.lua; returns compile, run, register,
--- rawget and null.
+-- `lua_libraries`, begin, finish and outside of bounds.lua, and optionally report, which is called
+-- when a script sees something that may differ on another server; returns compile, run, register,
+-- rawget, null and upvalues.
 --
 -- Redis has patched Lua for tables that can't be changed. Here such a table is empty, and its
 -- metatable shows another one. So the functions that ignore metatables are replaced.
 
-local library, begin, finish, outside = ...
+local library, begin, finish, outside, report = ...
 local getinfo, setfenv, loadstring = debug.getinfo, setfenv, loadstring
 local type, error, pcall, pairs, next, tostring = type, error, pcall, pairs, next, tostring
 local getmetatable, setmetatable, rawget, rawset = getmetatable, setmetatable, rawget, rawset
@@ -24,11 +25,27 @@ local libraries = {
 
 local raw, ask  -- of the run: they execute a command, and answer all else that a script may ask
 local lenient  -- whether a run may change the libraries until it ends, as in Redis 6.2
+local shortest  -- whether numbers become arguments with as few digits as identify them
 local registered  -- while a library is loaded: its functions
 
 local function checked(done, first, ...)
   if not done then error(first, 3) end
   return first, ...
+end
+
+local function unspecified(what)
+  if report then outside(report, what) end
+end
+
+-- Report a traversal of a table, unless it is a sequence or has a single entry.
+local function traversing(t)
+  if not report or type(t) ~= 'table' then return end
+  local count, ordered = 0, true
+  for key in next, t do
+    count = count + 1
+    ordered = ordered and key == count
+  end
+  if count > 1 and not ordered then unspecified('the order of a Lua table') end
 end
 
 -- --- tables that can't be changed
@@ -79,6 +96,7 @@ end
 
 local function random(...)
   local count, low, high = select('#', ...), ...
+  unspecified('math.random')
   if count == 0 then return outside(ask, {'random'}) end
   if count > 2 then error('wrong number of arguments', 2) end
   for place = 1, count do
@@ -100,13 +118,20 @@ local function randomseed(seed)
   outside(ask, {'seed', format('%.17g', seed)})
 end
 
+local function argument(number)
+  if not shortest or (number % 1 == 0 and number > -2^53 and number < 2^53) then
+    return format('%.17g', shortest and number == 0 and 0 or number)
+  end
+  return checked(outside(library, 'redis', 'argument', number))
+end
+
 -- Pass the words of a command to a function of Python, as a table: there may be more than `unpack`
 -- takes. All but texts become false.
 local function with_words(f, ...)
   local words, count = {...}, select('#', ...)
   for i = 1, count do
     local kind = type(words[i])
-    if kind ~= 'string' then words[i] = kind == 'number' and format('%.17g', words[i]) end
+    if kind ~= 'string' then words[i] = kind == 'number' and argument(words[i]) end
   end
   return outside(f, words)
 end
@@ -148,7 +173,10 @@ local function api_of(version)
     replicate_commands = function() return true end,
     set_repl = function(...) raising(with_words(ask, 'set_repl', ...)) end,
     setresp = function(...) raising(with_words(ask, 'setresp', ...)) end,
-    acl_check_cmd = function(...) return raising(with_words(ask, 'may', ...)) end,
+    acl_check_cmd = function(...)
+      unspecified('acl_check_cmd')
+      return raising(with_words(ask, 'may', ...))
+    end,
     pcall = function(...) return with_words(raw, ...) end,
     call = function(...) return (raising(with_words(raw, ...))) end,
   }, version)
@@ -175,11 +203,24 @@ local function globals_of(version, guard)
     rawget = reading(rawget), next = reading(next)}
   for _, name in ipairs({'assert', 'error', 'ipairs', 'rawequal', 'select', 'tonumber', 'type',
     'unpack', '_VERSION'}) do env[name] = G[name] end
+  if report then
+    local plain = env.next
+    env.next = function(t, key)
+      if key == nil then traversing(shown[t] or t) end
+      return plain(t, key)
+    end
+  end
   env.pairs = function(t)
+    traversing(t)
     if shown[t] then return env.next, t, nil end
     return pairs(t)
   end
-  env.string, env.table = guarded(G.string), guarded(G.table)
+  local function foreach(t, f)
+    traversing(t)
+    return G.table.foreach(t, f)
+  end
+  env.string = guarded(G.string)
+  env.table = guarded(report and with(G.table, {foreach = foreach}) or G.table)
   env.math = guarded(with(math, {random = random, randomseed = randomseed}))
   env.getmetatable = function(value)
     if type(value) == 'table' then return getmetatable(value) end
@@ -188,12 +229,16 @@ local function globals_of(version, guard)
   env.tostring = function(value)
     local kind = type(value)
     if kind == 'function' or kind == 'userdata' or kind == 'thread' or
-       (kind == 'table' and not (getmetatable(value) or {}).__tostring) then return kind end
+       (kind == 'table' and not (getmetatable(value) or {}).__tostring) then
+      unspecified('an address')
+      return kind
+    end
     return tostring(value)
   end
   env.pcall = function(f, ...)
     local results = {pcall(f, ...)}
     local why = results[2]
+    if not results[1] then unspecified('a caught error') end
     if not results[1] and type(why) == 'table' and rawget(why, 'err') then results[2] = why.err end
     return unpack(results, 1, table.maxn(results))
   end
@@ -201,6 +246,7 @@ local function globals_of(version, guard)
   env.xpcall = function(f, handler)
     local results = {pcall(f)}
     if results[1] then return unpack(results, 1, table.maxn(results)) end
+    unspecified('a caught error')
     return false, (select(2, pcall(handler, results[2])))
   end
   env.loadstring = function(text)
@@ -216,7 +262,11 @@ local function globals_of(version, guard)
   end
   env.redis = guarded(api_of(version))
   if version.valkey then env.server = env.redis end
-  if version.clock then env.os = guarded({clock = function() return outside(ask, {'clock'}) end}) end
+  local function clock()
+    unspecified('os.clock')
+    return outside(ask, {'clock'})
+  end
+  if version.clock then env.os = guarded({clock = clock}) end
   return strict(env)
 end
 
@@ -262,7 +312,7 @@ end
 -- Run a script, or a function if `passed`: that gets keys and arguments as parameters.
 local function run(f, version, units, keys, argv, passed, ...)
   raw, ask = ...
-  lenient = version.lenient
+  lenient, shortest = version.lenient, version.shortest
   local content = running[version] or globals_of(version, globals)
   running[version] = content
   if not passed then content.KEYS, content.ARGV = keys, argv end
@@ -280,4 +330,20 @@ local function register(f, version, units, note)
   return done, reply
 end
 
-return function(text, source) return compile(text, source, globals) end, run, register, rawget, null
+-- Return the variables that a script's function, or a function in one of them, has captured: by
+-- name, whether one holds a table.
+local function upvalues(f, found, seen)
+  found, seen = found or {}, seen or {}
+  if seen[f] or sub(getinfo(f, 'S').source, 1, 6) ~= '@user_' then return found end
+  seen[f] = true
+  for i = 1, getinfo(f, 'u').nups do
+    local name, value = debug.getupvalue(f, i)
+    found[name] = found[name] or (type(value) == 'table' and not shown[value])
+    if type(value) == 'function' then upvalues(value, found, seen) end
+  end
+  return found
+end
+
+local function compile_script(text, source) return compile(text, source, globals) end
+
+return compile_script, run, register, rawget, null, upvalues

@@ -10,7 +10,6 @@ from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.workloads.application import Application
 from harness.workloads.base import WorkloadOptions
-from targets.engine.model_scripts import unheeded
 
 MS = 1_000_000
 BEGAN_MS = 1_800_000_000_000
@@ -74,7 +73,7 @@ def test_scripts_are_judged_by_what_they_did(sent: list[Any], valid: bool) -> No
     assert all(verdict.valid is not False for verdict in found.values()) is valid, found
 
 
-def test_what_a_script_does_at_any_time_is_judged_though_it_asks_for_the_time() -> None:
+def test_writes_that_do_not_depend_on_the_time_are_checked_without_a_trace() -> None:
     first = (["EVAL", LIMIT, "1", "n"], [1, 60000])
     for sent, valid in [
         ([first, (["EVAL", LIMIT, "1", "n"], [2, 59998]), (["GET", "n"], "2")], True),
@@ -85,27 +84,9 @@ def test_what_a_script_does_at_any_time_is_judged_though_it_asks_for_the_time() 
         assert not found["judged-keys"].evidence["unchecked"]
     dated = ["EVAL", DATED, "2", "at", "n"], 1
     found = verdicts(dated, (["GET", "at"], "777"), (["GET", "n"], "1"))
-    assert found["judged-keys"].evidence["unjudged"] == {"the time in scripts": 1}
+    assert found["judged-keys"].evidence["unjudged"] == {"TIME in a script": 1}
     assert found["linearizable"].valid is not False
     assert verdicts(dated, (["GET", "n"], "2"))["linearizable"].valid is False
-
-
-@pytest.mark.parametrize(
-    ("text", "names"),
-    [
-        ("redis.call('SADD', KEYS[1], 1)\nreturn redis.call('GET', KEYS[1])", {"SADD"}),
-        ("local n =\n redis.call('ZADD', KEYS[1], 1, 1) return n", set()),
-        ("if a then redis.call('DEL', 'x') end rcall('del', 'y')", {"DEL"}),
-        ("redis.call('SET', 'x', 1) if redis.call('SET', 'x', 2) then return 1 end", set()),
-        ("local n = -- a note\nredis.call('INCR', 'x') return n", set()),
-        ("return redis.call('INCR', 'x')", set()),
-        ("local f = redis.call; f('INCR', 'x')", set()),
-        ("local n = 1 + 2 *\nredis.call('INCR', 'x') return n", set()),
-        ("local yes = a and\nredis.call('INCR', 'x') return n", set()),
-    ],
-)
-def test_a_reply_is_unheeded_only_if_the_call_is_a_statement(text: str, names: set[str]) -> None:
-    assert unheeded(text.encode()) == names
 
 
 def test_another_order_is_found_for_scripts_that_make_keys_which_they_do_not_name() -> None:

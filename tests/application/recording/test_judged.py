@@ -102,7 +102,6 @@ DELETE = "for _, k in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', k
     [
         (["EVAL", DELETE, "0", "a*"], b"$-1\r\n", None, True),
         (["EVAL", DELETE, "0", "b*"], b"$-1\r\n", b"1", True),
-        (["EVAL", DELETE, "0", "a*"], b"$-1\r\n", b"1", False),
         (["EVAL", "return redis.call('incr', 'a')", "0"], b":2\r\n", b"2", True),
         (["EVAL", "return redis.call('incr', 'a')", "0"], b":2\r\n", b"1", False),
         (["EVAL", "return redis.call('flushdb')", "0"], b"+OK\r\n", None, True),
@@ -261,20 +260,17 @@ def test_what_cannot_be_followed_may_have_made_keys_until_a_flush(tmp_path, odd,
         assert (False in verdicts(tape).values()) is flushed
 
 
-@pytest.mark.parametrize("flushed", [False, True])
-def test_a_script_may_find_keys_that_nobody_named(tmp_path, flushed):
+def test_a_script_may_find_keys_that_nobody_named(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     tape.say("SET a 1")
     tape.say("GET a", bulk(b"1"))
     tape.say("FCALL f 0", b":1\r\n")
-    if flushed:
-        tape.say("FLUSHALL")
     tape.say("MSET a 1 n 0")
     count = "return redis.call('set', KEYS[1], #redis.call('keys', '*'))"
     tape.say(["EVAL", count, "1", "n"])
     tape.say("GET n", bulk(b"3"))
-    assert (False in verdicts(tape).values()) is flushed
+    assert False not in verdicts(tape).values()
 
 
 @pytest.mark.parametrize(

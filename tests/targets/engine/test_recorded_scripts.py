@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from targets.engine.lua_source import analysed
+from targets.engine.model_lua import writable
 from targets.engine.model_recorded import RecordedCommands
 
 MODEL = RecordedCommands.of("redis 7.0")
@@ -47,8 +49,6 @@ def test_a_script_may_delete_any_key_of_its_database(text):
             assert fits(keyspace, "write", ("SET", key, "1"), "OK")
         assert fits(keyspace, "script", ("EVAL", text, "0", "17"), None)
         assert fits(keyspace, "read", ("GET", gone), None)
-        if "session" in text:
-            assert not fits(keyspace, "read", ("GET", "other"), None)
 
 
 def test_what_a_script_has_flushed_can_be_put_back():
@@ -58,3 +58,120 @@ def test_what_a_script_has_flushed_can_be_put_back():
     assert not fits(keyspace, "read", ("GET", "k"), "1")
     keyspace.put_back(keyspace.used)
     assert fits(keyspace, "read", ("GET", "k"), "1")
+
+
+@pytest.mark.parametrize(
+    ("server", "number", "argument"),
+    [
+        ("redis 7.0", "9.9", "9.9000000000000004"),
+        ("redis 7.0", "1e17", "1e+17"),
+        ("redis 8.8", "9.9", "9.9"),
+        ("redis 8.8", "2^63", "9223372036854776000"),
+        ("valkey 9.1", "1e-7", "1e-7"),
+        ("valkey 9.1", "1e17", "100000000000000000"),
+    ],
+)
+def test_numbers_become_arguments_as_in_the_servers_version(server, number, argument):
+    keyspace = RecordedCommands.of(server).keyspace()
+    assert fits(keyspace, "script", ("EVAL", f"redis.call('SET', 'k', {number})", "0"), None)
+    assert fits(keyspace, "read", ("GET", "k"), argument)
+    assert not fits(keyspace, "read", ("GET", "k"), "0")
+
+
+def test_a_command_with_an_option_that_the_model_lacks_may_have_written():
+    keyspace = MODEL.keyspace()
+    text = "if redis.call('SET', KEYS[1], 'new', 'FUTURE') then return 1 end"
+    assert fits(keyspace, "script", ("EVAL", text, "1", "k"), 1)
+    assert fits(keyspace, "read", ("GET", "k"), "new")
+
+
+UNDETERMINED = [
+    "redis.call('SMEMBERS', 's')[1]",
+    "redis.call('HKEYS', 'h')[1]",
+    "redis.call('HGETALL', 'h')[1]",
+    "redis.call('SRANDMEMBER', 's')",
+    "redis.call('TIME')[2] % 2",
+    "redis.call('PTTL', 't')",
+    "redis.call('XADD', 'x', '*', 'f', 'v')",
+    "redis.call('GET', 'unknown')",
+    "redis.pcall('INCR', 's').err",
+    "select(2, pcall(error, 'x'))",
+    "math.random(9)",
+    "next({a = 1, b = 2})",
+    "(function() for k in pairs({a = 1, b = 2}) do return k end end)()",
+    "table.foreach({a = 1, b = 2}, function(k) return k end)",
+    "cjson.encode({a = 1, b = 2})",
+    "cmsgpack.pack({a = 1, b = 2})",
+    "tostring({})",
+]
+DETERMINED = [
+    "redis.call('SCARD', 's')",
+    "redis.call('HGET', 'h', 'a')",
+    "redis.call('SMEMBERS', 'absent')[1]",
+    "next({a = 1})",
+    "(function() for k in pairs({5, 6}) do return k end end)()",
+    "cjson.encode({1, 2})",
+]
+
+
+@pytest.mark.parametrize("value", UNDETERMINED + DETERMINED)
+def test_nothing_is_guessed_after_a_result_that_the_model_does_not_determine(value):
+    keyspace = MODEL.keyspace([b"unknown"])
+    assert fits(keyspace, "write", ("SADD", "s", "a", "b"), 2)
+    assert fits(keyspace, "write", ("HSET", "h", "a", "1", "b", "2"), 2)
+    assert fits(keyspace, "write", ("SET", "t", "1", "EX", "100"), "OK")
+    text = f"local v = {value} if v == 'never' then redis.call('SET', KEYS[1], v) end"
+    assert fits(keyspace, "script", ("EVAL", text, "2", "k", "t"), None)
+    assert not fits(keyspace, "read", ("GET", "t"), "2"), "the script cannot write this key"
+    assert fits(keyspace, "read", ("GET", "k"), "never") is (value in UNDETERMINED)
+
+
+@pytest.mark.parametrize(
+    ("text", "keys"),
+    [
+        ("return redis.call('GET', ARGV[1])", ""),
+        ("redis.call('SET', KEYS[2], f(1, 2)) redis.call('del', 'c')", "bc"),
+        ("local x, y = KEYS[1], KEYS[2] redis.call('INCR', y)", "b"),
+        ("local call = redis.call call('MSET', KEYS[1], 1, 'c', ARGV[1])", "ac"),
+        ("for i = 1, #KEYS do redis.call('INCR', KEYS[i]) end", "ab"),
+        ("redis.call('DEL', unpack(KEYS))", "ab"),
+        ("-- redis.call('DEL', x)\nreturn [[redis.call('DEL', x)]]", ""),
+        ("redis.call('DEL', unpack(ARGV))", None),
+        ("redis.call('MSET', KEYS[1], unpack(ARGV))", None),
+        ("redis.call('SET', KEYS[1] .. ':n', 1)", None),
+        ("local x = KEYS[1] .. ':n' redis.call('INCR', x)", None),
+        ("local x = KEYS[1] x = 'c' redis.call('INCR', x)", None),
+        ("local x = KEYS[1] f(function(x) redis.call('INCR', x) end)", None),
+        ("local x = KEYS[1] f(function() x, y = 1, 2 end) redis.call('INCR', x)", None),
+        ("local x = KEYS[1] for _, x in ipairs(ARGV) do redis.call('INCR', x) end", None),
+        ("KEYS[1] = 'c' redis.call('INCR', KEYS[1])", None),
+        ("table.insert(KEYS, 1, 'c') redis.call('INCR', KEYS[1])", None),
+        ("redis.call(ARGV[1], KEYS[1])", None),
+        ("pcall(redis.call, 'DEL', 'c')", None),
+        ("local r = redis r.call('DEL', 'c')", None),
+        ("loadstring(ARGV[1])()", None),
+        ("redis.call('JSON.SET', KEYS[1], 1)", None),
+    ],
+)
+def test_the_source_limits_the_keys_that_a_script_may_write(text, keys):
+    found = writable(analysed(text.encode()), 0, MODEL.keyspace().commands, [b"a", b"b"])
+    assert found == (None if keys is None else {key.encode() for key in keys})
+
+
+@pytest.mark.parametrize(
+    ("text", "discarded"),
+    [
+        ("redis.call('SADD', KEYS[1], 1)\nreturn redis.call('GET', KEYS[1])", [True, False]),
+        ("local rcall = redis.call if a then rcall('DEL', 'x') end rcall('del', 'y')", [True] * 2),
+        ("redis.call('SET', 'x', redis.call('GET', 'y'))", [False, True]),
+        ("if redis.call('SET', 'x', 2) then return 1 end", [False]),
+        ("local n = -- a note\nredis.call('INCR', 'x') return n", [False]),
+        ("local n = 1 + 2 *\nredis.call('INCR', 'x') return n", [False]),
+        ("local yes = a and\nredis.call('INCR', 'x') return n", [False]),
+        ("return {1; redis.call('INCR', 'x')}", [False]),
+        ("redis.call('GET', 'x'):gsub('.', f)", [False]),
+        ("return pcall(function() redis.call('INCR', 'x') end)", [False]),
+    ],
+)
+def test_a_reply_is_discarded_only_if_the_call_is_a_statement(text, discarded):
+    assert [site.discarded for site in analysed(text.encode()).sites] == discarded

@@ -1,0 +1,59 @@
+"""What a history stores about single calls of scripts and functions.
+
+Such a call has `#<n>` after its SHA-1 or function name, as in `FCALL order#7 1 orders`. The entry
+`#7` of `TrafficSeen.scripts` then holds a `ScriptCall` as JSON.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+CALLING: Final = frozenset({"EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"})
+LIBRARIES_DATABASE: Final = -1  # libraries belong to no database, and survive FLUSHALL
+LIBRARIES_KEY: Final = b"(functions)"  # the pseudo key that holds them
+
+
+class ScriptCall(msgspec.Struct, omit_defaults=True, gc=False):
+    """A call of a script or function.
+
+    Attributes:
+        trace: The commands that it executed, as MONITOR showed them; None if not observed.
+        library: The SHA-1 of a function's library in `TrafficSeen.scripts`; None if unknown.
+        shortened: The positions of the commands in `trace` whose long values were removed.
+    """
+
+    trace: Sequence[Sequence[Any]] | None = None
+    library: str | None = None
+    shortened: Sequence[int] = ()
+
+
+def encoded_call(call: ScriptCall) -> str:
+    return msgspec.json.encode(call).decode()
+
+
+def decoded_call(text: str) -> ScriptCall:
+    """Return a stored call. One that is damaged counts as not observed."""
+    try:
+        return msgspec.json.decode(text, type=ScriptCall)
+    except msgspec.MsgspecError:
+        return ScriptCall()
+
+
+def call_number(command: Sequence[Any]) -> int | None:
+    """Return the number of a call; None for other commands, and for calls without a number."""
+    if command[0] not in CALLING or len(command) < 2 or type(command[1]) is not str:
+        return None
+    _, mark, number = command[1].rpartition("#")
+    return int(number) if mark and number.isdecimal() else None
+
+
+def as_sent(words: Sequence[Any]) -> Sequence[Any]:
+    """Return a command or transaction without the numbers of its calls."""
+    if words[0] == "EXEC" and len(words) == 3:
+        return [*words[:2], [*map(as_sent, words[2])]]
+    if call_number(words) is None:
+        return words
+    return [words[0], words[1].rpartition("#")[0], *words[2:]]
