@@ -251,6 +251,11 @@ class CommandModel:
         known = find(self._commands, command)
         return [key.decode("latin-1") for key in _keys_of(known, command)]
 
+    def keys_read(self, state: Any, words: Sequence[Any], time_ms: int) -> set[bytes]:
+        """Return the keys, of those that a command names, that it looks up in a state."""
+        named = {key.encode("latin-1") for key in self.keys_of(words)}
+        return named.intersection(self._call(state, words, (time_ms,)).reads)
+
     def could_answer(self, words: Sequence[Any], seen: Any) -> bool:
         """Return whether a reply is of a kind that the command may have, with another error or type
         of value at worst in some states: a reply of no such kind is unlike this model's."""

@@ -132,7 +132,7 @@ class Search:
         moment = moment if action.is_late else max(moment, action.sent)
         if action.kind == "do" and action.flushes and self._at.several:
             yield place, moment
-        for before, at in self._expiries(place, moment, self._named(place, line, action), action):
+        for before, at in self._expiries(place, moment, line, action):
             guard = before.guards[line]
             if action.kind == "watch":
                 keys = guard.keys | {key.encode() for key in action.commands}
@@ -160,23 +160,28 @@ class Search:
     # --- keys that expire
 
     def _named(self, place: Place, line: int, action: Action) -> set[bytes]:
-        """Return the keys on which the reply of an action depends."""
+        """Return the keys on which the reply of an action may depend."""
         if action.kind == "watch":
             return {key.encode() for key in action.commands}
         keys = {key.encode() for words in action.commands for key in self._model.keys_of(words)}
         return keys | place.guards[line].keys if action.kind in ("exec", "nil") else keys
 
     def _expiries(
-        self, place: Place, moment: int, keys: set[bytes], action: Action
+        self, place: Place, moment: int, line: int, action: Action
     ) -> list[tuple[Place, int]]:
-        """Return the places in which some of these keys have expired before an action. An expiry is
-        a write like others, but WATCH takes a key for expired without deleting or showing it."""
+        """Return the places in which some keys of an action have expired before it. An expiry is
+        a write like others, but WATCH takes a key for expired without deleting or showing it.
+
+        An overdue key that is not watched may also remain, because a command need not read every
+        key that it names: BLMOVE with an absent source ignores its destination. `_executed`
+        rejects such a place if a command does read the key."""
         found = [(place, moment)]
+        keys = self._named(place, line, action)
+        watched = {"watch": keys, "do": set()}.get(action.kind, place.guards[line].keys)
         for item in place.data:
             if item.deadline is None or item.key not in keys or item.key in place.tainted:
                 continue
             earliest = (item.deadline[0] + self._at.spare_ms - self._at.began_ms) * 1000
-            latest = (item.deadline[1] - self._at.spare_ms - self._at.began_ms) * 1000
             if action.answered is not None and earliest > action.answered:
                 continue
             expired = [
@@ -186,14 +191,32 @@ class Search:
                 )
                 for before, at in found
             ]
-            found = expired if latest < action.sent and not action.is_late else expired + found
+            is_required = item.key in watched and self._is_overdue(item, action)
+            found = expired if is_required else expired + found
         return found
+
+    def _is_overdue(self, item: Any, action: Action) -> bool:
+        """Return whether a key had certainly expired when an action was sent."""
+        if item.deadline is None or action.is_late:
+            return False
+        latest: int = (item.deadline[1] - self._at.spare_ms - self._at.began_ms) * 1000
+        return latest < action.sent
+
+    def _reads(self, place: Place, action: Action, words: Any, items: set[Any]) -> bool:
+        """Return whether a command reads the key of one of these items."""
+        keys = {item.key for item in items.intersection(place.data)} - place.tainted
+        if not keys:
+            return False
+        time_ms = self._at.began_ms + action.sent // 1000
+        return not keys.isdisjoint(self._model.keys_read(place.data, words, time_ms))
 
     # --- commands
 
     def _executed(self, place: Place, moment: int, action: Action) -> Iterator[tuple[Place, int]]:
         places = [place]
+        overdue = {item for item in place.data if self._is_overdue(item, action)}
         for words, reply in zip(action.commands, action.replies, strict=True):
+            places = [each for each in places if not self._reads(each, action, words, overdue)]
             places = [after for each in places for after in self._one(each, action, words, reply)]
             waits = _waits_us(words) if action.kind == "do" and reply is None else None
             if waits is not None:

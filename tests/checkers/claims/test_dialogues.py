@@ -61,6 +61,7 @@ def dialogue(number: int, text: str, **more: Any) -> list[Op]:
 def judged(
     *texts: str,
     fault: FaultBegan | None = None,
+    fault_at: int = 0,
     logged: bool = True,
     server: str = "memorydb_py",
     simulated: bool = False,
@@ -69,7 +70,7 @@ def judged(
 ) -> Verdict:
     ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
     if fault is not None:
-        ops += events.operations(fault, None, 0, 0)
+        ops += events.operations(fault, None, 0, fault_at)
         ops += events.operations(FaultEnded(fault=fault.fault), None, 0, 3 * TOOK)
     ops += events.operations(events.Ended(), None, 0, 4 * TOOK)
     ops.sort(key=lambda op: op.time)
@@ -137,6 +138,9 @@ CASES = {
         "a 0-1 SET k 1 PX 100 => OK\nb {}",
         ["50-51 GET k => 1", "99-101 GET k => 1", "99-101 GET k => nil", "150-151 GET k => nil"],
         ["50-51 GET k => nil", "150-151 GET k => 1"]),
+    "a transaction reads a key that it has set to expire in the past": (
+        """c 0-1 SET l 1 => OK\na 2-3 MULTI => OK\na 2-3 SET k 1 PXAT 1 => QUEUED
+        a 2-3 GET k => QUEUED\na 2-3 EXEC => <OK;{}>""", ["nil"], ["2"]),
     "Lua has doubles": (
         "a 0-1 SET k 9007199254740992 => OK\na 2-3 EVAL INCR k => <:9007199254740992>\n"
         "a 4-5 GET k => {}", ["9007199254740993"], ["9007199254740992"]),
@@ -187,6 +191,36 @@ def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
     syncs = SlowSyncs(Recorded(History(ops)))
     times = [syncs.durable(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
     assert times == [60, 100, 170, 255, 350]
+
+
+@pytest.mark.parametrize(
+    ("commands", "is_exposed"),
+    [
+        (["BLMOVE absent k LEFT RIGHT 0.01 => nil"], False),
+        (["LMOVE absent k LEFT RIGHT => nil"], False),
+        (["BLPOP s k 0.01 => !WRONGTYPE"], False),
+        (["RENAME absent k => !ERR"], False),
+        (["INCRBY k x => !ERR"], False),
+        (["EVAL RPOPLPUSH absent k => <nil>"], False),
+        (["MULTI => OK", "RPOPLPUSH absent k => QUEUED", "EXEC => <nil>"], False),
+        (["GET k => nil"], True),
+        (["BLMOVE k absent LEFT RIGHT 0.01 => nil"], True),
+        (["RENAME k absent => !ERR"], True),
+        (["MULTI => OK", "GET s => QUEUED", "GET k => QUEUED", "EXEC => <1;nil>"], True),
+    ],
+    ids=str,
+)
+def test_only_a_command_that_reads_an_expired_key_exposes_its_deletion(
+    commands: list[str], is_exposed: bool
+) -> None:
+    """The key k expires at about 200 ms. Syncs take 50 ms from 100 ms on, so its deletion is not
+    durable when the commands return."""
+    lines = ["a 0-1 SET s 1 => OK", "a 0-1 SET k 1 PX 200 => OK"]
+    text = "\n".join([*lines, *(f"b 210-221 {command}" for command in commands)])
+    slow = {"fault": SLOW, "fault_at": BEGIN + 100 * MS}
+    assert kinds(judged(text, **slow)) == ([EARLY] if is_exposed else [])
+    if not is_exposed:
+        assert kinds(judged(f"{text}\nb 400-401 GET k => 1", **slow)) == [WRONG]
 
 
 def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
