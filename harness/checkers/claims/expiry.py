@@ -117,10 +117,16 @@ class Deadline:
 
 
 def deadline_of(
-    written: Pair, ttl_ms: int, clocks: ClockErrors, shown: Pair | None = None
+    written: Pair,
+    ttl_ms: int,
+    clocks: ClockErrors,
+    shown: Pair | None = None,
+    *,
+    until: int = ANY_TIME,
 ) -> Deadline:
     """Return the deadline of a time to live that an operation began. `shown`: the first operation
-    to end that shows that it had begun; needed where the outcome is unknown."""
+    to end that shows that it had begun; needed where the outcome is unknown. `until`: the deadline
+    is compared only with operations that had ended by then, so later clock faults do not count."""
     ttl = ttl_ms * 1_000_000
     # What ends before this time to live is over was read from the clocks by then.
     begin, end = written.invoke.time, written.invoke.time + ttl
@@ -128,9 +134,8 @@ def deadline_of(
     done = written.done if written.type == "ok" else None
     if done is None and shown is not None:
         done = shown.done
-    return Deadline(
-        earliest, None if done is None else done.time + ttl + clocks.since(written.invoke.time)
-    )
+    latest = None if done is None else done.time + ttl + clocks.between(begin, until)
+    return Deadline(earliest, latest)
 
 
 # The expiries that an operation begins: the value of each, and after how many milliseconds.

@@ -82,13 +82,14 @@ class TimesToLive:
                 self._check_value(key, written, read, findings)
             if written is not None and written.type != "fail":
                 first = _first_presence(written, of_key)
-                deadline = deadline_of(written, written.invoke.value[1], clocks, first)
-                expired += self._check_times(written, deadline, of_key, findings)
+                timed = [(p, _deadline_for(p, written, clocks, first)) for p in of_key]
+                expired += self._check_times(written, timed, findings)
                 in_time += any(
-                    _value(p) is not None and _end_time(p) < deadline.earliest for p in of_key
+                    _value(p) is not None and _end_time(p) < deadline.earliest
+                    for p, deadline in timed
                 )
-                after_all += deadline.latest is not None and any(
-                    _value(p) is None and p.invoke.time > deadline.latest for p in of_key
+                after_all += any(
+                    _value(p) is None and _is_after(p, deadline) for p, deadline in timed
                 )
         told: dict[Hashable, list[Pair]] = {}
         for p in asked:
@@ -131,7 +132,7 @@ class TimesToLive:
         key, left_ms = asked.done.value
         if left_ms is None or written is None or written.type == "fail":
             return False  # it was checked as a read
-        deadline = deadline_of(written, written.invoke.value[1], clocks, asked)
+        deadline = _deadline_for(asked, written, clocks, asked)
         earliest, latest = _told_deadline(asked)
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
@@ -152,7 +153,7 @@ class TimesToLive:
         late = max(asked, key=lambda p: _told_deadline(p)[0])
         early = min(asked, key=lambda p: _told_deadline(p)[1])
         apart = _told_deadline(late)[0] - _told_deadline(early)[1]
-        if apart <= clocks.since(written.invoke.time):
+        if apart <= clocks.between(written.invoke.time, max(_end_time(early), _end_time(late))):
             return
         findings.report(
             MOVED, [*_set_row(written), (early, _saw(early)), (late, _saw(late))],
@@ -178,19 +179,17 @@ class TimesToLive:
         )  # fmt: skip
 
     def _check_times(
-        self,
-        written: Pair,
-        deadline: Deadline,
-        reads: list[Pair],
-        findings: Findings,
+        self, written: Pair, timed: Sequence[tuple[Pair, Deadline]], findings: Findings
     ) -> int:
-        """Report reads at the wrong time; return 1 if the key was seen absent after it existed."""
+        """Report reads at the wrong time; return 1 if the key was seen absent after it existed.
+        `timed`: the reads, each with the deadline that applies to it."""
+        reads = [read for read, _ in timed]
         existed = _first_presence(written, reads)
         absent: Pair | None = None  # the first read to end that found it absent after it existed
-        for read in reads:
+        for read, deadline in timed:
             assert read.done is not None
             if _value(read) is not None:
-                if deadline.latest is not None and read.invoke.time > deadline.latest:
+                if _is_after(read, deadline):
                     _report(findings, LATE, written, read, existed, deadline=deadline.latest)
                 continue
             if existed is None or read.invoke.index < _end(existed):
@@ -208,6 +207,16 @@ class TimesToLive:
                 _report(findings, BACK, written, read, absent, absent=absent)
                 break
         return 1
+
+
+def _deadline_for(read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None) -> Deadline:
+    """Return the deadline that applies to a read. A clock fault that began after the read had ended
+    cannot have affected it."""
+    return deadline_of(written, written.invoke.value[1], clocks, shown, until=_end_time(read))
+
+
+def _is_after(read: Pair, deadline: Deadline) -> bool:
+    return deadline.latest is not None and read.invoke.time > deadline.latest
 
 
 def _report(

@@ -129,6 +129,27 @@ def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_en
     assert TimesToLive().check(with_jump(present, 115, 140)).valid is True
 
 
+@pytest.mark.parametrize("healed", [400, None])
+@pytest.mark.parametrize(
+    ("rows", "kind"),
+    [
+        ([read(False, 125)], None),
+        ([read(True, 125)], claim.LATE),
+        ([left(100, 30)], claim.MOVED),
+        ([left(71, 30), left(69, 40)], claim.MOVED),
+    ],
+)
+def test_a_clock_fault_does_not_affect_reads_that_ended_before_it(
+    rows: list[tuple], kind: str | None, healed: int | None
+) -> None:
+    recorded = with_jump(history(put(), read(True, 20), *rows), 300, healed)
+    verdict = TimesToLive().check(recorded)
+    if kind is None:
+        assert verdict.valid is True, verdict.why
+    else:
+        assert verdict.evidence["violations"] == {kind: EXPIRED_MIN}
+
+
 def test_an_error_as_long_as_the_times_to_live_leaves_nothing_to_judge() -> None:
     rows = [put(), read(True, 20), read(False, 150), read(False, 600)]
     assert TimesToLive().check(history(*rows, clock_error_ms=20)).valid is True
