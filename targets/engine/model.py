@@ -386,12 +386,26 @@ class CommandModel:
                 or (name in SEARCHES and self._as_near(state, command, reply, seen))
             )
             if not fits:
-                return INCONSISTENT
+                is_excused = not is_error(reply) and self._is_stale_errno(items, command, seen)
+                return state if is_excused else INCONSISTENT
         if not changes or not call.writes:
             return state
         lasted = lasted if called is not None else 0
         self.bytes_kept += sum(map(size_of, map(thawed.values.get, call.writes)))
         return frozen(thawed, state, call.writes, lasted, self._slack_ms)
+
+    def _is_stale_errno(self, items: Sequence[Item], command: tuple[bytes, ...], seen: Any) -> bool:
+        """Return whether a reply may come from a defect of Redis 6.2 and 7.0 that 8.8 does not
+        have. A numeric SORT tests errno without clearing it first, so it rejects valid numbers
+        after a command of any client, on any key, has overflowed a number."""
+        return (
+            seen == (("error", "ERR"),)
+            and not self.is_engine
+            and not self.version.since((8, 8), (0, 0))
+            and command[0].upper() in (b"SORT", b"SORT_RO")
+            and b"ALPHA" not in map(bytes.upper, command[2:])
+            and any(item.key == command[1] for item in items)
+        )
 
     def _watched(self, state: Any, value: Any, known: bool) -> Any:
         """Return the state after a transaction on a watched key. It took effect at one moment: what

@@ -162,7 +162,8 @@ def _group_options(call: Call, cmd: Command, *, make: bool) -> tuple[bool, int]:
     """Return (whether MKSTREAM is given, ENTRIESREAD or UNKNOWN)."""
     words = list(cmd[5:])
     if len(words) > make and not call.version.since((7, 0), (0, 0)):
-        raise BadSyntax  # 6.2 knows no ENTRIESREAD
+        _group(call, cmd, needed=not make)  # 6.2 looks up the key and the group first
+        raise BadSyntax  # and has no ENTRIESREAD
     create, read = False, ENTRIES_READ_UNKNOWN
     while words:
         word = words.pop(0).upper()

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.clients import RedisConnection
+from harness.clients import RedisConnection, error_code
 from harness.inputs.credentials import Credentials
+from targets.engine.model import CommandModel
 from tests.support.drawn import operations, unexplained
 from tests.support.exploration import amount, seeds
 from tests.support.live import redis_server
@@ -32,3 +33,28 @@ def test_the_model_explains_every_reply_of_a_server(tmp_path: Path, name: str, s
 
     with redis_server(tmp_path, version=name) as port:
         assert not asyncio.run(drawn(port))
+
+
+def test_redis_6_looks_up_a_group_before_it_rejects_extra_arguments(tmp_path: Path) -> None:
+    commands = ["XGROUP CREATE stream g 0 MKSTREAM", "SET string 1"] + [
+        f"XGROUP {subcommand} {key_and_group} 0 {extra}"
+        for subcommand in ("SETID", "CREATE")
+        for key_and_group in ("absent g", "string g", "stream absent", "stream g")
+        for extra in ("x", "MKSTREAM x", "ENTRIESREAD 1")
+    ]
+    model = CommandModel.of(VERSIONS["redis-6.2"])
+
+    async def compare(port: int) -> None:
+        connection = RedisConnection(("127.0.0.1", port), Credentials(), 5.0)
+        await connection.open()
+        replies = await connection.calls(*(command.split() for command in commands))
+        await connection.close()
+        state = model.init()
+        for command, reply in zip(commands, replies, strict=True):
+            words = tuple(command.split())
+            if isinstance(reply, Exception):
+                assert model.answer(state, words, ()) == (("error", error_code(reply)),), command
+            state = model.step(state, "write", (words, None), False)
+
+    with redis_server(tmp_path, version="redis-6.2") as port:
+        asyncio.run(compare(port))

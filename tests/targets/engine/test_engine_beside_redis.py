@@ -166,6 +166,11 @@ def test_every_command_has_a_shape_or_is_left_out() -> None:
     assert known == set(SHAPES) | LEFT_OUT, known ^ (set(SHAPES) | LEFT_OUT)
 
 
+# SORT of Redis 7.0 tests errno after strtod without clearing it before. So it rejects valid numbers
+# after any earlier command has overflowed one. This command clears errno and changes nothing.
+CLEAR_ERRNO = ("ZADD", "absent key", "XX", "1.5", "member")
+
+
 class Comparison:
     """One sequence of commands executed by a live Redis and by the engine, whose effects are also
     replayed into a third state."""
@@ -183,6 +188,8 @@ class Comparison:
 
     def run(self, command: Sequence[str | bytes]) -> tuple[bytes, bytes, list[Any], list[Any]]:
         """Return (Redis' reply, the engine's reply, Redis' effects, the engine's effects)."""
+        if command[0] in ("SORT", "SORT_RO"):
+            self.redis.call(*CLEAR_ERRNO)
         expected = self.redis.call(*command)
         words = tuple(w if isinstance(w, bytes) else w.encode() for w in command)
         done = execute(self.state, words, self.now_ms(), self.rng)
@@ -257,6 +264,15 @@ def test_arguments_are_checked_in_the_order_of_redis(redis: Redis, command: str)
     expected = redis.call(*command.split())
     got = execute(state, tuple(command.encode().split()), 0, random.Random(0), may_block=True)
     assert encode(got.reply) == expected
+
+
+@pytest.mark.real
+def test_sort_is_compared_independently_of_an_earlier_overflow(port: int) -> None:
+    both = Comparison(port, 0)
+    for command in ("RPUSH l 1.5", f"XADD s {'9' * 20} f v", "SORT_RO l"):
+        reply = both.step(command.split())
+    assert reply == b"*1\r\n$3\r\n1.5\r\n"
+    both.end()
 
 
 EDGES = [

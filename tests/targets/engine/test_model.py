@@ -170,6 +170,35 @@ def test_what_releases_of_one_version_answer_differently_is_left_out() -> None:
     assert new.understands(words, {"h"})
 
 
+@pytest.mark.parametrize(("server", "code"), [("redis 6.2", "NOGROUP"), ("redis 7.0", "ERR")])
+def test_redis_6_reports_a_missing_group_before_an_extra_argument(server: str, code: str) -> None:
+    model = CommandModel.of(server)
+    state = model.step(model.init(), "write", (("XADD", "k", "1-1", "f", "v"), "1-1"), True)
+    assert model.answer(state, ("XGROUP", "SETID", "k", "g", "0", "x"), ()) == (("error", code),)
+
+
+@pytest.mark.parametrize(
+    ("server", "command", "may_fail"),
+    [
+        ("redis 6.2", "SORT k STORE l", True),
+        ("redis 7.0", "SORT_RO k", True),
+        ("redis 7.0", "SORT k ALPHA", False),
+        ("redis 7.0", "SORT absent STORE k", False),
+        ("redis 7.0", "LLEN k", False),
+        ("redis 8.8", "SORT k", False),
+        ("valkey 9.1", "SORT k", False),
+        ("memorydb_py", "SORT k", False),
+    ],
+)
+def test_a_numeric_sort_may_fail_on_a_stale_errno(
+    server: str, command: str, may_fail: bool
+) -> None:
+    model = CommandModel.of(server)
+    state = model.step(model.init(), "write", (("RPUSH", "k", "1.5"), 1), True)
+    after = model.step(state, "write", (tuple(command.split()), (("error", "ERR"),)), True)
+    assert after == (state if may_fail else INCONSISTENT)
+
+
 def test_a_new_deadline_may_equal_the_latest_that_the_key_had() -> None:
     """The model took the new deadline for the old one, and accused Valkey 9.1.2 of a right reply:
     commands without faults, seed 4 on 2026-12-21."""
