@@ -54,16 +54,19 @@ def _restore(call: Call, cmd: Command) -> Any:
 
 def _options(words: list[bytes]) -> tuple[bool, bool]:
     replace = absolute = False
+    usage = None  # IDLETIME or FREQ, which exclude each other
     while words:
         word = words.pop(0).upper()
         if word == b"REPLACE":
             replace = True
         elif word == b"ABSTTL":
             absolute = True
-        elif word == b"IDLETIME" and words:
+        elif word == b"IDLETIME" and words and usage in (None, word):
+            usage = word
             if integer(words.pop(0)) < 0:
                 raise Error("ERR Invalid IDLETIME value, must be >= 0")
-        elif word == b"FREQ" and words:
+        elif word == b"FREQ" and words and usage in (None, word):
+            usage = word
             if not 0 <= integer(words.pop(0)) <= 255:
                 raise Error("ERR Invalid FREQ value, must be >= 0 and <= 255")
         else:

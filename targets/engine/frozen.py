@@ -137,13 +137,13 @@ def _content(value: Value) -> Hashable:
     if isinstance(value, Set):
         return frozenset(value)
     if isinstance(value, Hash):
-        return frozenset(value.items()), frozenset(value.ends.items()), value.lapsed
+        return type(value), frozenset(value.items()), frozenset(value.ends.items()), value.lapsed
     if isinstance(value, SortedSet):
         return "zset", frozenset(value.scores.items())
     groups = tuple((name, _of_group(group)) for name, group in value.groups.items())
     return (
         tuple(value.entries.items()), value.last_id, value.max_deleted, value.added, groups,
-        frozenset(value.unseen), value.trimmable,
+        frozenset(value.unseen), value.trimmable, value.settings,
     )  # fmt: skip
 
 
@@ -163,7 +163,7 @@ def copied(value: Value, words: Container[bytes] | None = None) -> Value:
     if isinstance(value, Set):
         return Set(value)
     if isinstance(value, Hash):
-        made_hash = Hash(value)
+        made_hash = type(value)(value)
         if value.ends:
             made_hash.ends.update(value.ends)
         if value.lapsed:
@@ -185,6 +185,7 @@ def _copied_stream(stream: Stream, words: Container[bytes] | None) -> Stream:
         made.blocks.append(copied)
     made.last_id, made.max_deleted, made.added = stream.last_id, stream.max_deleted, stream.added
     made.unseen, made.trimmable = stream.unseen.copy(), stream.trimmable
+    made.settings = stream.settings
     for name, group in stream.groups.items():
         if words is not None and name not in words:
             made.groups[name] = group

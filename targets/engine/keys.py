@@ -17,7 +17,7 @@ from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, integer, printable
 from targets.engine.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.table import ALL, ONE
-from targets.engine.values import KINDS
+from targets.engine.values import KINDS, VectorSet
 
 COMMANDS: Commands = Commands()
 
@@ -225,6 +225,8 @@ def _copy(call: Call, cmd: Command) -> Any:
     exists = call.peek(cmd[2]) is not None
     if exists and not replace:
         return 0
+    if type(value) is VectorSet:
+        raise Error("ERR not supported for this module key")
     if exists:
         call.remove(cmd[2])
     call.put(cmd[2], copy.deepcopy(value), keep_ttl=False)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from targets.engine.model_replies import COUNTING, capitals
-from targets.engine.resp import Command, Error
+from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.state import State
 from targets.engine.streams import add_options
 from targets.engine.syntax import RANDOM
 from targets.engine.values import SortedSet
 from targets.engine.version import Version
+from targets.engine.words import bytes_of
 
 # Commands whose replies, or effects, depend on the server, on chance, or on the time.
 _CHOSEN: Final = frozenset(RANDOM) - {"SPOP", "XADD", *COUNTING} | {
@@ -52,7 +54,16 @@ _OF_DATA: Final = (
     "ERR no such key", "ERR index out of range", "ERR hash value is not", "ERR increment",
     "ERR resulting score", "ERR could not decode requested", "ERR One or more scores",
     "ERR The ID specified in X", "ERR The XGROUP subcommand requires", "ERR The entries_added",
-    "ERR The stream has exhausted",
+    "ERR The stream has exhausted", "ERR asked quantization", "ERR not supported for this module",
+)  # fmt: skip
+# Errors for a value that no version accepts, as opposed to an option that a newer one may have.
+_OF_VALUES: Final = (
+    "ERR count should be greater", "ERR COUNT must be > 0", "ERR numkeys should be greater",
+    "ERR INCR option supports", "ERR STORE option in GEORADIUS", "ERR min or max", "ERR BITOP ",
+    "ERR source and destination objects", "ERR invalid expire time", "ERR The bit argument",
+    "ERR value is out of range", "ERR offset is out of range", "ERR bit offset is not",
+    "ERR size must be positive", "ERR ENX flag requires", "ERR LBOUND can't be greater",
+    "ERR asked M value", "ERR syntax error, LIMIT", "ERR GT, LT, and/or NX", "ERR exactly one of",
 )  # fmt: skip
 _ARITHMETIC: Final = frozenset({"DECR", "DECRBY", "INCR", "INCRBY", "INCRBYFLOAT"})
 _ALL_OPTIONS: Final = State(version=Version("redis", (99, 0)))
@@ -73,9 +84,21 @@ def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) ->
         return True
     if name in _BY_LEX:  # the order is defined if all scores are equal
         value = state.values.get(keys[-1])
-        return not isinstance(value, SortedSet) or value.order[0][0] == value.order[-1][0]
-    # With STORE, ALPHA compares bytes and ignores the locale.
-    return name == "SORT" and len(keys) == 2 and not {"BY", "GET"} & capitals(words[2:])
+        bounds = map(bytes_of, words[len(keys) + 1 : len(keys) + 3])
+        is_refused = not all(word in (b"-", b"+") or word[:1] in (b"[", b"(") for word in bounds)
+        if is_refused or not isinstance(value, SortedSet):
+            return True
+        return bool(value.order[0][0] == value.order[-1][0])
+    # With STORE, ALPHA compares bytes and ignores the locale, and BY nosort sorts a set.
+    return name == "SORT" and len(keys) == 2 and not _reads_other_keys(words)
+
+
+def _reads_other_keys(words: Any) -> bool:
+    """Return whether a SORT has a pattern that stands for other keys."""
+    return any(
+        str(option).upper() in ("BY", "GET") and "*" in str(pattern)
+        for option, pattern in pairwise(words[2:])
+    )
 
 
 def destinations(name: str, keys: Sequence[bytes]) -> Sequence[bytes]:
@@ -85,12 +108,18 @@ def destinations(name: str, keys: Sequence[bytes]) -> Sequence[bytes]:
     return keys[1:] if name in _WRITING_SECOND else keys
 
 
-def rejects_arguments(name: str, reply: Any) -> bool:
+def rejects_arguments(name: str, reply: Any, *, known: bool) -> bool:
     """Return whether the engine has rejected a command's arguments, which a server with more
-    options may accept."""
+    options may accept. `known`: the server's reply was seen, and decides in case of doubt."""
     if not isinstance(reply, Error) or reply.code != "ERR":
         return False
+    if not known and (str(reply).startswith(_OF_VALUES) or _is_of_counter(name, reply)):
+        return False
     return name not in _ARITHMETIC and not str(reply).startswith(_OF_DATA)
+
+
+def _is_of_counter(name: str, reply: Error) -> bool:
+    return name == "INCREX" and not isinstance(reply, BadSyntax)
 
 
 def id_at(command: Command) -> int:

@@ -24,6 +24,7 @@ _OVERWRITING: Final = frozenset({"HDEL", "HGETDEL", "HMSET", "HSET"})
 _DELETING: Final = frozenset({"DEL", "UNLINK"})
 # Commands that may treat an expired field as present until it is reclaimed, as in Redis 8.8.
 _MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _SETTING)})
+_FIELD_EXPIRY: Final = "the expiry of hash fields"  # a reason for an unknown key
 _LISTING: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
 
 
@@ -119,7 +120,7 @@ def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
         return keyspace.check(sent)
     try:
         new = _new_expiry(keyspace, sent)
-        plain = integer(b"".join(command[at + 1 : at + 2])) == len(fields) == len(set(fields))
+        plain = integer(b"".join(command[at + 1 : at + 2])) == len(fields)
     except Error:
         plain = False
     if not plain or not conditions <= _CONDITIONS:
@@ -127,6 +128,13 @@ def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
     replies = sent.seen if sent.known else (None,) * len(fields)
     if type(replies) is not tuple or len(replies) != len(fields):
         return False
+    if len(set(fields)) < len(fields):  # each occurrence sees the effect of the earlier ones
+        return all(
+            keyspace.follow(
+                sent._replace(command=(*command[:at], b"FIELDS", b"1", field), seen=(reply,))
+            )
+            for field, reply in zip(fields, replies, strict=True)
+        )
     applied = []
     for field, reply in zip(fields, replies, strict=True):
         possible = _outcomes(conditions, value.ends.get(field), new) if field in value else set()
@@ -186,9 +194,17 @@ def has_due_fields(value: Value | None, sent: Sent) -> bool:
 def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
     """Execute a command on hashes of which some fields have, or may have, expired.
 
-    Servers reclaim expired fields lazily. Until then HLEN and HDEL may count them, and a hash that
-    has no other fields may still exist.
+    Servers reclaim expired fields lazily. Until then HLEN, HSET and HDEL may count them, and a
+    hash that has no other fields may still exist.
     """
+    right = _with_due_fields(keyspace, sent)
+    key = sent.keys[0]
+    if right and sent.entry.name[0] == "H" and sent.entry.write and key not in keyspace.state:
+        keyspace.forget({key} - keyspace.unknown, _FIELD_EXPIRY)  # it deleted the last live field
+    return right
+
+
+def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
     name, values = sent.entry.name, keyspace.state.values
     due: set[bytes] = set()
     may_be_absent = False
@@ -202,7 +218,7 @@ def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
         own = {field for field, end in value.ends.items() if _is_due(end, sent)}
         due |= own
         if not value:
-            keyspace.forget([key], "the expiry of hash fields")
+            keyspace.forget([key], _FIELD_EXPIRY)
         elif len(own) == len(value):
             may_be_absent = True
     if not keyspace.unknown.isdisjoint(sent.keys):
@@ -212,7 +228,7 @@ def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
     converges = name in _OVERWRITING and sent.keys[0] not in keyspace.state.expires
     if may_be_absent and not converges and name not in _DELETING:
         return keyspace.skip(sent)
-    if name in _DELETING or name == "HDEL" or (name in _OVERWRITING and names_due):
+    if name in _DELETING or name in ("HDEL", "HSET") or (name in _OVERWRITING and names_due):
         return keyspace.check(sent, lambda expected, seen: True, may_change_nothing=True)
     if name in _LISTING:
         return _listing(keyspace, sent, due)

@@ -16,7 +16,6 @@ import random
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, copied
 from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all, unnoticed
@@ -26,11 +25,19 @@ from targets.engine.model_choices import (
     is_determined,
     rejects_arguments,
 )
-from targets.engine.model_expiry import EXPIRY_RULES, has_due_fields, run_with_due_fields
+from targets.engine.model_commands import COMMAND_RULES, modelled_commands
+from targets.engine.model_expiry import has_due_fields, run_with_due_fields
 from targets.engine.model_listings import LISTINGS, differences
 from targets.engine.model_protocol import NEVER_MS, Sent
-from targets.engine.model_replies import COUNTING, SEARCHES, agrees, capitals, is_error, reply_of
-from targets.engine.model_streams import STREAM_RULES
+from targets.engine.model_replies import (
+    COUNTING,
+    SEARCHES,
+    agrees,
+    capitals,
+    in_any_order,
+    is_error,
+    reply_of,
+)
 from targets.engine.protocol import Context
 from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State
@@ -108,7 +115,7 @@ class Keyspace:
         self.clustered = False
         self.shared = False
         self.strangers = False
-        self.commands = commands_of(version)
+        self.commands = modelled_commands(version)
         self._fields_expire = version.since((7, 4), (9, 0))
         self._shortest = version.since((7, 2), (7, 2))
         self.slack_ms = slack_ms
@@ -326,7 +333,7 @@ class Keyspace:
         if call.writes:
             self.wrote(call.writes, sent.lasted, same)
         if isinstance(reply, Error):
-            if rejects_arguments(name, reply):
+            if rejects_arguments(name, reply, known=sent.known):
                 return self.skip(sent)
             matches = None
         if not sent.known:
@@ -339,7 +346,7 @@ class Keyspace:
         """Execute a command that leaves a choice to the server for some options or data."""
         if not is_determined(sent.entry.name, sent.words, sent.keys, self.state):
             return self.skip(sent)
-        return self.check(sent, _in_any_order if sent.entry.name in SEARCHES else None)
+        return self.check(sent, in_any_order if sent.entry.name in SEARCHES else None)
 
     def _bitfield(self, sent: Sent) -> bool:
         """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
@@ -364,7 +371,9 @@ class Keyspace:
         plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
         if not plain:
             return self.skip(sent)
-        if is_error(seen) or type(held) is not Set or (len(held) == 1 and not sent.known):
+        wanted = 1 if len(command) == 2 else int(command[2])
+        has_no_choice = not sent.known and not 0 < wanted < len(held)
+        if is_error(seen) or type(held) is not Set or has_no_choice:
             return self.check(sent)
         taken = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
         if not all(type(member) is str for member in taken):
@@ -374,7 +383,6 @@ class Keyspace:
         if not sent.known or command[1] in self.unknown:
             return True
         members = {member.encode("latin-1", "replace") for member in taken}
-        wanted = 1 if len(command) == 2 else int(command[2])
         if len(members) != min(len(held), wanted) or not all(m in held for m in members):
             return False
         if members:
@@ -450,16 +458,8 @@ _RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
     **dict.fromkeys(MAY_BE_CHOSEN, Keyspace._unless_chosen),
     "BITFIELD": Keyspace._bitfield,
     "SPOP": Keyspace._popped,
-    **EXPIRY_RULES,
-    **STREAM_RULES,
+    **COMMAND_RULES,
 }
-
-
-def _in_any_order(expected: Any, seen: Any) -> bool:
-    """Compare the results of a geographic search, in which ties have no specified order."""
-    if isinstance(expected, tuple) and isinstance(seen, tuple):
-        return sorted(expected, key=repr) == sorted(seen, key=repr)
-    return bool(expected == seen)
 
 
 def _fixes(sent: Sent) -> bool:

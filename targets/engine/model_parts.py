@@ -16,6 +16,7 @@ from targets.engine.values import Hash, Set, SortedSet, Value
 Differences = dict[Hashable, Any]
 _NONE: Final[deque[bytes]] = deque()
 _DEADLINE: Final = "deadline"
+_SETTING: Final = "setting"  # of a stream: what XCFGSET sets
 _COUNTERS: Final = "counters"  # of a stream: what XSETID sets
 
 
@@ -56,6 +57,7 @@ def _parts(value: Value | None) -> Mapping[Any, Hashable]:
         return value.scores
     parts: dict[Hashable, Hashable] = dict(value.entries)
     parts[_COUNTERS] = value.last_id, value.added, value.max_deleted
+    parts.update({(_SETTING, name): setting for name, setting in value.settings})
     for name, group in value.groups.items():
         parts.update(
             {(name, c): "consumer" for c, mark in group.consumers.items() if mark == DURABLE}

@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from targets.engine import functions
-from targets.engine.commands import commands_of
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
 from targets.engine.model import AnyOf, any_of
+from targets.engine.model_commands import modelled_commands
 from targets.engine.model_direct import Direct
 from targets.engine.model_keyspace import (
     FLUSHES,
@@ -79,7 +79,7 @@ class RecordedCommands:
         self.slack_ms = slack_ms
         self.clustered = False
         self.shared = False
-        self._commands = merged([commands_of(version), functions.COMMANDS])
+        self._commands = merged([modelled_commands(version), functions.COMMANDS])
         self.is_engine = False
         self._programs = Programs(self._commands, {})
 

@@ -78,6 +78,13 @@ def agrees(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
     return counts_time(name, expected, seen, slack_ms)
 
 
+def in_any_order(expected: Any, seen: Any) -> bool:
+    """Compare the results of a geographic search, in which ties have no specified order."""
+    if isinstance(expected, tuple) and isinstance(seen, tuple):
+        return sorted(expected, key=repr) == sorted(seen, key=repr)
+    return bool(expected == seen)
+
+
 def counts_time(name: str, expected: Any, seen: Any, slack_ms: int) -> bool:
     """Return whether one TTL or expiry time is the expected one, or lower by the slack."""
     both = type(expected) is int and type(seen) is int

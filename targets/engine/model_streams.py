@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
 from targets.engine.frozen import copied
+from targets.engine.model_choices import rejects_arguments
 from targets.engine.model_protocol import Keyspace, Sent
 from targets.engine.model_replies import is_error
 from targets.engine.model_uncertain_streams import (
@@ -53,6 +54,8 @@ _STREAM_FIELDS: Final = (
     "length", "last-generated-id", "max-deleted-entry-id", "entries-added", "first-entry",
     "last-entry",
 )  # fmt: skip
+# The options of XCFGSET, as XINFO STREAM names them, with their largest values.
+_SETTINGS: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
 
 
 class _ContradictionError(Exception):
@@ -77,9 +80,12 @@ def _guarded(rule: Rule) -> Rule:
             right = rule(keyspace, sent)
         except _ContradictionError:
             right = False
-        except (_UndecidedError, Error):  # the latter: arguments that the engine rejects
+        except (_UndecidedError, Error) as e:  # the latter: arguments that the engine rejects
             if not sent.entry.write:
                 values.update(before)
+            has_failed = isinstance(e, Error) and not sent.known
+            if has_failed and not rejects_arguments(sent.entry.name, e, known=False):
+                return True
             return keyspace.skip(sent)
         if not right and not sent.entry.write:
             values.update(before)
@@ -189,8 +195,13 @@ def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
     command, key = sent.command, sent.keys[0]
     o = add_options(keyspace.state, command, adding=True)
     stream = _stream(keyspace, key)
-    if o.at >= len(command) or (o.idempotent and not sent.known):
+    if o.at >= len(command):
         raise _UndecidedError
+    if o.idempotent and not sent.known:
+        if o.id is not None:
+            return True  # it is refused unless the id is *
+        if stream.added:
+            raise _UndecidedError  # it may be a duplicate
     word, generated = command[o.at], o.id is None or not o.id.exact
     is_unseen = False
     if sent.known and sent.seen is not None and generated:
@@ -352,6 +363,63 @@ def _xread(keyspace: Keyspace, sent: Sent) -> bool:
     return _as_consumer(keyspace, sent, groups, o.group[1])
 
 
+def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute XREADGROUP. With CLAIM, it first returns idle pending entries, and each entry has
+    its idle time and delivery count."""
+    command = sent.command
+    words = [word.upper() for word in command]
+    end = words.index(b"STREAMS", 4) if b"STREAMS" in words[4:] else 0
+    if words[1] != b"GROUP" or b"CLAIM" not in words[4:end]:
+        return _xread(keyspace, sent)
+    at = words.index(b"CLAIM", 4)
+    plain = (*command[:at], *command[at + 2 :])
+    call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
+    o = read_options(call, plain, in_group=True)
+    groups = [_stream(keyspace, key).groups.get(command[2]) for key in o.keys]
+    if None in groups:
+        return _xread(keyspace, sent._replace(command=plain))
+    if len(set(o.keys)) < len(set(zip(o.keys, o.ids, strict=True))):
+        raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
+    replies = [_array(each, 2) for each in _array(sent.seen)] if sent.known else []
+    for key, word, group in zip(o.keys, o.ids, filter(None, groups), strict=True):
+        entries = replies.pop(0)[1] if replies and replies[0][0] == _text(key) else None
+        claimed = 0
+        if word == b">" and group.pending:
+            if not sent.known:
+                raise _UndecidedError
+            claimed = _take_over(_stream(keyspace, key), group, command[3], _array(entries))
+            keyspace.wrote([key], 0, [key])
+        if o.most and claimed >= o.most:
+            continue
+        rest = tuple(_array(entry, 2)[:2] for entry in _array(entries)[claimed:])
+        seen = ((_text(key), rest),) if rest or word != b">" else None
+        options = (b"COUNT", b"%d" % max(0, o.most - claimed), *[b"NOACK"] * (not o.acknowledge))
+        alone = (*command[:4], *options, b"STREAMS", key, word)
+        if not _xread(keyspace, sent._replace(command=alone, keys=[key], seen=seen)):
+            return False
+    return not replies
+
+
+def _take_over(stream: Stream, group: Group, consumer: bytes, entries: Sequence[Any]) -> int:
+    """Give a consumer the pending entries in a reply to XREADGROUP CLAIM; return their number."""
+    ids = _ids(entries)
+    _require_unambiguous(stream, ids)
+    claimed = 0
+    for entry_id, entry in zip(ids, entries, strict=True):
+        pending = group.pending.get(entry_id)
+        if entry_id > group.last_id and _array(entry, 4)[2:] == (0, 0):  # as new entries have
+            if pending is not None and (pending.count_varies or not pending.count):
+                raise _UndecidedError
+            break
+        if pending is None or entry_id not in stream.entries:
+            raise _ContradictionError
+        note_present(stream, entry_id)
+        pending.consumer, pending.count_varies = consumer, True
+        group.consumers[consumer] = DURABLE
+        claimed += 1
+    return claimed
+
+
 def _observe_history(
     stream: Stream, group: Group, consumer: bytes, asked: _Range, entries: Sequence[Any] | None
 ) -> None:
@@ -493,6 +561,26 @@ def _xsetid(keyspace: Keyspace, sent: Sent) -> bool:
     return _check(keyspace, sent)
 
 
+def _xcfgset(keyspace: Keyspace, sent: Sent) -> bool:
+    stream, options = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
+    if type(stream) is not Stream:
+        return not sent.known
+    names = [word.decode("latin-1").lower() for word in options[::2]]
+    given = dict(zip(names, map(integer, options[1::2]), strict=False))
+    is_valid = all(0 < value <= _SETTINGS.get(name, 0) for name, value in given.items())
+    if 2 * len(given) == len(options) and is_valid:
+        stream.settings = tuple(sorted({**dict(stream.settings), **given}.items()))
+        keyspace.wrote(sent.keys, 0, sent.keys)
+    elif sent.known or not given.keys() <= _SETTINGS.keys():
+        raise _UndecidedError
+    return True
+
+
+def _xidmprecord(keyspace: Keyspace, sent: Sent) -> bool:
+    """Accept XIDMPRECORD, which changes only the idempotency records. No command reads these."""
+    return not sent.known or type(keyspace.state.values.get(sent.keys[0])) is Stream
+
+
 def _position_group(keyspace: Keyspace, sent: Sent) -> bool:
     if sent.command[4] != b"$":
         position = stream_id(sent.command[4], strict=False)
@@ -545,6 +633,8 @@ def _xinfo_stream(keyspace: Keyspace, sent: Sent) -> bool:
     def matches(reply: Any, _: Any) -> bool:
         expected = _map(reply)
         names = [name for name in _STREAM_FIELDS if name in expected and name in seen]
+        if any(seen.get(name, value) != value for name, value in stream.settings):
+            return False
         return "length" in seen and all(_same(expected[n], seen[n], stream.unseen) for n in names)
 
     return _check(keyspace, sent, matches)
@@ -605,6 +695,10 @@ _RULES: Final[Mapping[str, Rule]] = {
     "XTRIM": _xtrim,
     "XLEN": _xlen,
     "XSETID": _xsetid,
+    "XCFGSET": _xcfgset,
+    "XIDMPRECORD": _xidmprecord,
+    "XREAD": _xread,
+    "XREADGROUP": _xreadgroup,
     "XPENDING": _xpending,
     "XINFO|STREAM": _xinfo_stream,
     "XINFO|GROUPS": _check,
@@ -613,7 +707,6 @@ _RULES: Final[Mapping[str, Rule]] = {
     "XGROUP|DELCONSUMER": _delete_consumer,
     **dict.fromkeys(("XGROUP|CREATE", "XGROUP|SETID"), _position_group),
     **dict.fromkeys(("XRANGE", "XREVRANGE"), _xrange),
-    **dict.fromkeys(("XREAD", "XREADGROUP"), _xread),
     **dict.fromkeys(("XCLAIM", "XAUTOCLAIM"), _claim),
     **dict.fromkeys(("XACK", "XACKDEL", "XDEL", "XDELEX", "XNACK"), _by_ids),
 }

@@ -49,12 +49,21 @@ def _increx_options(words: list[bytes]) -> dict[bytes, bytes]:
             options[word] = words.pop(0)
         else:
             raise BadSyntax
+    expiry = options.keys() & {*UNITS, b"PERSIST"}
+    if len(expiry) > 1 or options.keys() >= {b"BYINT", b"BYFLOAT"}:
+        raise BadSyntax
+    if b"ENX" in options and options.keys().isdisjoint(UNITS):
+        raise Error("ERR ENX flag requires an expiration")
+    if options.keys() >= {b"LBOUND", b"UBOUND"}:
+        low, high = (parse_long_double(options[b], NOT_A_FLOAT) for b in (b"LBOUND", b"UBOUND"))
+        if low > high:
+            raise Error("ERR LBOUND can't be greater than UBOUND")
     return options
 
 
 @COMMANDS.command("INCREX", -2, "write denyoom fast", ONE)
 def _increx(call: Call, cmd: Command) -> Any:
-    """Increment within bounds, and set a TTL. This engine lacks BYFLOAT with bounds."""
+    """Increment within bounds, and set a TTL."""
     key, options = cmd[1], _increx_options(list(cmd[2:]))
     unit = next((unit for unit in UNITS if unit in options), None)
     end_ms = None if unit is None else end_of(call, unit, options[unit], "increx")
@@ -62,9 +71,14 @@ def _increx(call: Call, cmd: Command) -> Any:
     stored = b"0" if stored is None else stored
     reply: list[Any]
     if b"BYFLOAT" in options:
-        if b"LBOUND" in options or b"UBOUND" in options:
-            raise BadSyntax
         old, by = (parse_long_double(word, NOT_A_FLOAT) for word in (stored, options[b"BYFLOAT"]))
+        within = old + by
+        for bound, nearest in ((b"LBOUND", max), (b"UBOUND", min)):
+            if bound in options:
+                within = nearest(within, parse_long_double(options[bound], NOT_A_FLOAT))
+        if within != old + by and b"SATURATE" not in options:
+            return [add_long_double(old, old * 0), b"0"]
+        by = within - old
         value = add_long_double(old, by)
         reply = [value, add_long_double(by, by * 0)]
     else:

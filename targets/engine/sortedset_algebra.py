@@ -24,6 +24,7 @@ class Algebra(NamedTuple):
     weights: list[float]
     aggregate: Callable[[float, float], float]
     scores: bool
+    counts: bool = False  # AGGREGATE COUNT: every member has the score 1
 
 
 def _added(a: float, b: float) -> float:
@@ -66,18 +67,21 @@ def _algebra(call: Call, cmd: Command, index: int, *, stored: bool, plain: bool 
     count = len(keys)
     rest = list(cmd[index + 1 + count :])
     weights, aggregate, scores = [1.0] * count, _AGGREGATES[b"SUM"], False
+    counts = False
+    choices = {**_AGGREGATES, b"COUNT": _added} if call.version.since((8, 8)) else _AGGREGATES
     while rest:
         word = rest.pop(0).upper()
         if word == b"WEIGHTS" and len(rest) >= count and not plain:
             weights = [floating(w, "ERR weight value is not a float") for w in rest[:count]]
             del rest[:count]
-        elif word == b"AGGREGATE" and rest and rest[0].upper() in _AGGREGATES and not plain:
-            aggregate = _AGGREGATES[rest.pop(0).upper()]
+        elif word == b"AGGREGATE" and rest and rest[0].upper() in choices and not plain:
+            counts = rest[0].upper() == b"COUNT"
+            aggregate = choices[rest.pop(0).upper()]
         elif word == b"WITHSCORES" and not stored:
             scores = True
         else:
             raise BadSyntax
-    return Algebra(keys, weights, aggregate, scores)
+    return Algebra(keys, weights, aggregate, scores, counts)
 
 
 def _operands(call: Call, algebra: Algebra, *, raw: bool = False) -> list[dict[bytes, float]]:
@@ -88,9 +92,9 @@ def _operands(call: Call, algebra: Algebra, *, raw: bool = False) -> list[dict[b
         value = call.peek(key)
         if value is None:
             operands.append({})
-        elif isinstance(value, SortedSet):
+        elif isinstance(value, SortedSet) and not algebra.counts:
             operands.append({m: _weighed(s, weight, raw) for m, s in value.scores.items()})
-        elif isinstance(value, Set):
+        elif isinstance(value, SortedSet | Set):
             operands.append(dict.fromkeys(value, weight))
     return operands
 

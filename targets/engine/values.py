@@ -28,6 +28,14 @@ class Hash(dict[bytes, bytes]):
         return found
 
 
+class Array(Hash):
+    """An array of Redis 8.8, encoded as fields. Only models store it, see `model_arrays`."""
+
+
+class VectorSet(Hash):
+    """A vector set of Redis 8, encoded as fields. Only models store it, see `model_vectors`."""
+
+
 class Set(dict[bytes, None]):
     """Members in insertion order, so that random choices among them depend on the seed alone."""
 
@@ -128,7 +136,8 @@ class Block:
 class Stream:
     """Entries by id, each a flat tuple of fields and values. `added`: how many were ever added.
 
-    Only models set `unseen` and `trimmable`, see `model_uncertain_streams`.
+    Only models set `unseen` and `trimmable` (see `model_uncertain_streams`), and `settings`, which
+    are the options of XCFGSET with their values.
     """
 
     def __init__(self) -> None:
@@ -140,6 +149,7 @@ class Stream:
         self.groups: SortedDict[bytes, Group] = SortedDict()
         self.unseen: set[StreamId] = set()
         self.trimmable = FIRST_ID
+        self.settings: tuple[tuple[str, int], ...] = ()
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -179,4 +189,6 @@ KINDS: Final[dict[type, bytes]] = {
     Hash: b"hash",
     SortedSet: b"zset",
     Stream: b"stream",
+    Array: b"array",
+    VectorSet: b"vectorset",
 }

@@ -10,6 +10,7 @@ are the Unix time N milliseconds from now, and `<dump>` is the last payload that
 from __future__ import annotations
 
 import random
+import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -67,6 +68,8 @@ _BY_NAME: Final[Mapping[str, Sequence[str]]] = {
         "lowerbound": ("0", "-10"),
         "upperbound": ("5", "1000"),
         "library-name library-name-pattern": ("generated", "other"),
+        "numlinks": ("16", "16", "8"),
+        "expression": (".n == 1",),
         "json attributes": ('{"n":1}',),
     }.items()
     for name in names.split()
@@ -120,9 +123,23 @@ class Commands:
         # One length for all lists makes them agree: numkeys, keys and weights, or streams and ids.
         self._repeats = rng.choice((1, 1, 2, 3))
         if name in ("VADD", "VSIM"):  # their documented syntax cannot express a vector
-            element = [rng.choice(MEMBERS)] if name == "VADD" else []
-            return [name, self._key(), "VALUES", "2", *rng.sample(_SCORES, 2), *element]
+            return [name, self._key(), *self._with_vector(doc["arguments"][1:])]
         return [*name.split(), *self._sequence(doc.get("arguments", ()))]
+
+    def _with_vector(self, arguments: Sequence[Doc]) -> Iterator[str]:
+        """Yield the arguments of VADD or VSIM, whose first two required ones are the vector."""
+        first = next(i for i, each in enumerate(arguments) if each["type"] == "oneof")
+        if first and self._rng.random() < 0.1:
+            yield from self._argument(arguments[0])
+        notation = self._rng.choice(arguments[first]["arguments"])["token"]
+        vector = self._rng.sample(_SCORES, 2)
+        yield notation
+        yield from {
+            "ELE": [self._rng.choice(MEMBERS)],
+            "FP32": [struct.pack("<2f", *map(float, vector)).decode("latin-1")],
+            "VALUES": ["2", *vector],
+        }[notation]
+        yield from self._sequence(arguments[first + 2 :])
 
     def _sequence(self, arguments: Sequence[Doc]) -> Iterator[str]:
         optional = sum("optional" in each.get("flags", ()) for each in arguments)

@@ -39,10 +39,13 @@ STREAMS = [
     "{XDELEX k|XACKDEL k g} {|DELREF|ACKED} IDS 1 ID",
     "XNACK k g {SILENT|FAIL|FATAL} IDS 1 ID {||FORCE|RETRYCOUNT N}",
     "XSETID k ID",
+    "XREADGROUP GROUP g {a|b} {|COUNT N} CLAIM {0|2} {|NOACK} STREAMS k {>|>|0}",
+    "{XCFGSET k {IDMP-DURATION|IDMP-MAXSIZE} N|XIDMPRECORD k p N ID}",
+    "XADD absent NOMKSTREAM {IDMP p N|IDMPAUTO p} * f N",
 ]
 EXPIRY = [
     "HSET k {a|b|c} N {a|b|c} N",
-    "{HPEXPIRE k {N|20|9000}|HEXPIRE k {0|9|10}} {|NX|XX|GT|LT} FIELDS {1 a|1 c|2 a b}",
+    "{HPEXPIRE k {N|20|9000}|HEXPIRE k {0|9|10}} {|NX|XX|GT|LT} FIELDS {1 a|1 c|2 a b|3 a b a}",
     "{HPTTL|HTTL|HPEXPIRETIME|HEXPIRETIME|HPERSIST|HGETDEL} k FIELDS {1 a|2 b c}",
     "HSETEX k {|FNX|FXX} {|PX N|EX 9|KEEPTTL} FIELDS 1 {a|b} N",
     "HGETEX k {|PX N|EX 9|PERSIST} FIELDS 1 {a|b}",
@@ -51,7 +54,8 @@ EXPIRY = [
     "{PTTL|TTL|PEXPIRETIME|PERSIST} {k|o}",
     "{SET o N {|EX 9|KEEPTTL|NX|IFEQ N|IFNE N|IFEQ N GET}|GETEX o {PERSIST|EX 9}|GET o|DEL k}",
     "INCREX o {|BYINT N|BYINT -3|BYFLOAT 0.1} {|UBOUND N|LBOUND N} {|SATURATE} "
-    "{|EX 9|EX 20 ENX|PERSIST}",
+    "{|EX 9|EX 20 ENX|ENX|PERSIST}",
+    "{SET o N|DELEX o} {IFDEQ|IFDNE} 0123456789abcdef",
     "{DELEX o {|IFEQ N|IFNE N}|MSETEX 1 o N {|NX|XX} {|EX 9|KEEPTTL}}",
 ]
 OTHERS = [
@@ -62,6 +66,15 @@ OTHERS = [
     "{BITFIELD b OVERFLOW FAIL INCRBY u2 {0|8|16} N|GET b}",
     "{PFADD p N N|PFADD q N|PFCOUNT {p|p q}|PFMERGE p q|GET p}",
     "{SADD s N N|SPOP s {|N}|SMEMBERS s|SRANDMEMBER s}",
+    "{SORT {k|s} {ALPHA|BY nosort} {|GET #} STORE l|ZREMRANGEBYLEX k {-|[b|(b} {(c|[c|+}}",
+    "{GEOADD g N N {a|b|c|d}|GEOSEARCHSTORE o g FROMLONLAT 3 3 BYRADIUS 400 km {|DESC} COUNT 2}",
+]
+NEWER_TYPES = [
+    "{ARSET r N N {|N}|ARMSET r N a N b|ARINSERT r N|ARRING r N N {|N N}|ARSEEK r {0|N}}",
+    "{ARDEL r N N|ARDELRANGE r N N|COPY r {k|v} REPLACE|TYPE {r|v}|HGETALL {r|v}|DEL k}",
+    "{ARGET r N|ARGETRANGE r N N|ARSCAN r {0 99|N N LIMIT 2}|{ARLEN|ARCOUNT|ARNEXT|ARINFO} r}",
+    "VADD v VALUES 2 {N|-1|0.1} N {a|b|c} {|||NOQUANT|BIN|M 8} {|SETATTR N}",
+    "{VREM v {a|b|c}|VSETATTR v a N|VEMB v {a|b}|VGETATTR v a|VRANGE v - +|VCARD v|VSIM v ELE a}",
 ]
 
 STREAM = [
@@ -151,7 +164,9 @@ class Recording:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("templates", [STREAMS, EXPIRY, OTHERS], ids=["streams", "ttl", "others"])
+@pytest.mark.parametrize(
+    "templates", [STREAMS, EXPIRY, OTHERS, NEWER_TYPES], ids=["streams", "ttl", "others", "types"]
+)
 def test_correct_replies_are_accepted(server, templates):
     for seed in seeds(12, 300):
         rng, both = random.Random(seed), Recording(server)
@@ -246,3 +261,51 @@ def test_an_unknown_option_makes_the_key_unknown(command, known):
         run(keyspace, each, known=False)
     assert run(keyspace, command, () if known else None, known=known)
     assert b"k" in keyspace.unknown
+
+
+@pytest.mark.parametrize(
+    ("writes", "read", "kept", "lost"),
+    [
+        (["ARSET k 1 a", "ARINSERT k b"], "ARSCAN k 0 9", ((0, "b"), (1, "a")), ((1, "a"),)),
+        (["ARSET k 1 a", "ARSEEK k 4"], "ARNEXT k", 4, 0),
+        (["ARRING k 3 a b c d", "ARRING k 2 e"], "ARGETRANGE k 0 1", ("e", "d"), ("d", "b")),
+        (["VADD k VALUES 1 1 a", "VADD k VALUES 1 2 a"], "VEMB k a", ("1.999",), ("1",)),
+        (["VADD k VALUES 1 1 a", "VSETATTR k a x"], "VGETATTR k a", "x", None),
+        (["VADD k VALUES 1 1 a", "VREM k a"], "TYPE k", "none", "vectorset"),
+        (["ZADD o 5 a", "ZUNIONSTORE k 2 o o AGGREGATE COUNT"], "ZSCORE k a", "2", None),
+        (["RPUSH o b a", "SORT o BY nosort STORE k"], "LRANGE k 0 -1", ("b", "a"), ()),
+        (["SET k 1 IFDNE 0123456789abcdef"], "GET k", "1", None),
+        (["SET k 1", "XTRIM o MAXLEN 0 LIMIT 1", "INCREX k ENX"], "MGET k o", ("1", None), ()),
+        (["XADD k 1-1 f v", "XCFGSET k IDMP-MAXSIZE 7"], "XINFO STREAM k",
+         ("length", 1, "idmp-maxsize", 7), ("length", 1, "idmp-maxsize", 100)),
+    ],
+    ids=str,
+)  # fmt: skip
+def test_writes_of_redis_8_are_followed_without_their_replies(writes, read, kept, lost):
+    keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
+    for write in writes:
+        assert run(keyspace, write, known=False)
+    assert not run(keyspace, read, lost)
+    assert run(keyspace, read, kept)
+
+
+@pytest.mark.parametrize("command", ["ARGREP k 0 9 EXACT a", "VSIM k ELE a", "DIGEST k"])
+def test_a_read_that_the_engine_cannot_execute_leaves_its_key_known(command):
+    keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
+    assert run(keyspace, command, ("anything",))
+    assert not keyspace.unknown
+
+
+def test_an_idempotent_xadd_to_a_missing_stream_may_return_nil():
+    keyspace = RecordedCommands.of("Redis 8.8.0").keyspace()
+    assert run(keyspace, "XADD k NOMKSTREAM IDMP 1 a * f v", None)
+
+
+@pytest.mark.parametrize("delete", ["HDEL k b", "HEXPIRE k 0 FIELDS 1 b"])
+@pytest.mark.parametrize("exists", [0, 1])
+def test_an_expired_field_may_outlive_the_last_live_one(delete, exists):
+    keyspace = RecordedCommands.of("Valkey 9.1.0").keyspace()
+    for command in ("HSET k a 1 b 2", "HPEXPIRE k 5 FIELDS 1 a"):
+        assert run(keyspace, command, known=False)
+    assert keyspace.execute("write", (tuple(delete.split()), None, 2000, 2001), False)
+    assert keyspace.execute("read", (("EXISTS", "k"), exists, 2002, 2003), True)
