@@ -2,9 +2,10 @@
 
 A client of Redis Cluster or of Sentinel goes where the servers send it. Servers of our own announce
 the ports of the fault proxy; those that run already announce themselves, so the proxy changes what
-they say: MOVED, ASK, CLUSTER SLOTS, SHARDS, NODES, ROLE, INFO, the replies of SENTINEL, and its
-messages such as `+switch-master`. It looks for known addresses, not for commands: in all of them a
-host is followed by its port, or both have names.
+they say: MOVED, ASK, REDIRECT, CLUSTER SLOTS, SHARDS, NODES, ROLE, INFO, the replies of SENTINEL,
+and its messages such as `+switch-master`. It looks for known addresses, not for commands: in all of
+them a host is followed by its port, or both have names. CLUSTER NODES and SLOTS also give a node's
+other host name or address, which clients combine with the same port, so that is rewritten too.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ BETWEEN: Final = rb"(:| |,port=|\r\nmaster_port:)"
 FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-host", b"master-port"))
 SAME_HOST: Final = (b"ip", b"endpoint", b"hostname")
 OF_SENTINELS: Final = re.compile(rb"[+-][a-z-]+")  # channels
+REDIRECTIONS: Final = (b"-MOVED ", b"-ASK ", b"-REDIRECT ")
+HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"  # after the port in CLUSTER NODES
 MESSAGES: Final = (b"message", b"pmessage")
 
 # A part of a reply: its kind, and its text, its parts, or None.
@@ -47,13 +50,12 @@ class Names:
             self._own.setdefault(process, host.encode())
             self._public[host.encode(), b"%d" % port] = at
         hosts_known = sorted({host for host, _ in self._public}, key=len, reverse=True)
-        self._known = re.compile(
-            rb"(?<![\w.-])(" + b"|".join(map(re.escape, hosts_known)) + b")" + BETWEEN + rb"(\d+)"
-        )
+        any_host = b"|".join(map(re.escape, hosts_known))
+        self._known = re.compile(rb"(?<![\w.-])(%b)%b(\d+)%b" % (any_host, BETWEEN, HOST_NAME))
 
     def renamed(self, process: str, reply: bytes) -> bytes:
         """Return a reply of a process with the public addresses."""
-        if reply[:1] == b"-" and not reply.startswith((b"-MOVED ", b"-ASK ")):
+        if reply[:1] == b"-" and not reply.startswith(REDIRECTIONS):
             return reply
         part, end = _parsed(reply, 0)
         if end < len(reply) or _is_of_users(part):  # after attributes, which no server sends here
@@ -80,9 +82,11 @@ class Names:
         return self._known.sub(self._replaced, text)
 
     def _replaced(self, found: re.Match[bytes]) -> bytes:
-        host, between, port = found.groups()
+        host, between, port, bus = found.groups()
         at = self._public.get((host, port))
-        return found[0] if at is None else at[0] + between + at[1]
+        if at is None:
+            return found[0]
+        return at[0] + between + at[1] + (bus + at[0] if bus else b"")
 
     def _change_pairs(self, parts: list[Part], own: bytes) -> None:
         """Change each host that is followed by its port."""
@@ -94,6 +98,9 @@ class Names:
             if at is not None:
                 parts[i] = kind if kind in STRINGS else STRINGS[0], at[0]
                 parts[i + 1] = kind_of_port, at[1]
+                # A node in CLUSTER SLOTS is its host, port, id, and a map with its other names.
+                if i == 0 and len(parts) == 4 and isinstance(metadata := parts[3][1], list):
+                    _set_hosts(metadata, at[0])
 
     def _change_fields(self, parts: list[Part], own: bytes) -> None:
         """Change hosts and ports that have names, which come in any order."""
@@ -109,6 +116,13 @@ class Names:
             for name in SAME_HOST if host in SAME_HOST else (host,):
                 if name in where and parts[where[name]][1]:
                     parts[where[name]] = parts[where[name]][0], at[0]
+
+
+def _set_hosts(fields: list[Part], host: bytes) -> None:
+    """Replace the host names and addresses in a list of alternating names and values."""
+    for i in range(1, len(fields), 2):
+        if fields[i - 1][1] in SAME_HOST and fields[i][1]:
+            fields[i] = STRINGS[0], host
 
 
 def _is_text(value: object) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Collection, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
+from harness.environments.announced import announced_hosts
 from harness.environments.cuts import CutNetwork
 from harness.environments.guard import Guard, take_over
 from harness.environments.protocol import (
@@ -110,6 +111,9 @@ class RealTime:
             hosts = [self.control_address(process)[0]]
             if isinstance(self, HasSentinels):
                 hosts += self.known_as(process)
+            if not isinstance(self, CanStart):
+                address = self.control_address(process)
+                hosts += await asyncio.to_thread(announced_hosts, address, self._credentials)
             self._public[process] = await self.proxy.public(self.client_hosts[0], process, hosts)
             if PRIMARY not in self._public:
                 await self.follow(process)

@@ -86,7 +86,9 @@ class Naming {
   // the channels of Sentinels, such as +switch-master.
   bool may_name() const {
     if (names_) return true;
-    if (held_[0] == '-') return held_.starts_with("-MOVED ") || held_.starts_with("-ASK ");
+    if (held_[0] == '-')
+      return held_.starts_with("-MOVED ") || held_.starts_with("-ASK ") ||
+             held_.starts_with("-REDIRECT ");
     return held_.find("\r\n+") != std::string::npos || held_.find("\r\n-") != std::string::npos;
   }
 

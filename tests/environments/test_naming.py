@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from harness import campaign
 from harness.application.recording import frames
 from harness.environments.naming import Names
 from harness.environments.protocol import ServesApplications
+from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server
 from tests.environments.test_recorded import ClientOf, encoded, of_cluster, of_sentinel, recorded
 from tests.support import external_servers
-from tests.support.external_servers import addresses
+from tests.support.exploration import soak
+from tests.support.external_servers import addresses, ask
 
 PUBLIC = ("127.0.0.1", 7)
 
@@ -42,6 +47,15 @@ def names() -> Names:
         (b"-ASK 12 ::2:6380\r\n", b"-ASK 12 127.0.0.1:8\r\n"),
         (b"-MOVED 12 :6379\r\n", b"-MOVED 12 127.0.0.1:7\r\n"),
         (b"-MOVED 12 10.0.0.2:63801\r\n", b"-MOVED 12 10.0.0.2:63801\r\n"),
+        (b"-REDIRECT db1:6379\r\n", b"-REDIRECT 127.0.0.1:7\r\n"),
+        (  # host names in CLUSTER NODES
+            text(b"a 10.0.0.1:6379@16379,db1 master\nb 10.0.0.2:6380@16380,,x=y slave\n"),
+            text(b"a 127.0.0.1:7@16379,127.0.0.1 master\nb 127.0.0.1:8@16380,,x=y slave\n"),
+        ),
+        (  # a node's metadata in CLUSTER SLOTS
+            b"*4\r\n$8\r\n10.0.0.1\r\n:6379\r\n$1\r\na\r\n%1\r\n$8\r\nhostname\r\n$3\r\ndb1\r\n",
+            b"*4\r\n$9\r\n127.0.0.1\r\n:7\r\n$1\r\na\r\n%1\r\n$8\r\nhostname\r\n$9\r\n127.0.0.1\r\n",
+        ),
         (b"-ERR no 10.0.0.2:6380\r\n", b"-ERR no 10.0.0.2:6380\r\n"),
         (  # CLUSTER SLOTS, also of a node that does not know its own host
             b"*1\r\n*4\r\n:0\r\n:9\r\n*3\r\n$-1\r\n:6379\r\n$1\r\na\r\n*3\r\n$3\r\ndb1\r\n:6379\r\n$1\r\nb\r\n",
@@ -114,3 +128,61 @@ def test_servers_that_run_already_send_applications_to_recorded_links(
     assert [each for each in requests if b"SET\r\n" in each] == [
         encoded("SET", name, "1") for name in names
     ]
+
+
+FOLLOWS_MOVED = """
+import os, redis
+first = redis.Redis.from_url(os.environ["REDIS_URL"], socket_timeout=10)
+for port in {renamed_late}:
+    redis.Redis("127.0.0.1", port).config_set("cluster-announce-hostname", "LOCALHOST")
+first.set("b", 1)  # in the first shard
+while True:
+    try:
+        first.set("a", 1)
+    except redis.exceptions.MovedError as moved:
+        if moved.host != "localhost" and (moved.host == "LOCALHOST" or not {renamed_late}):
+            redis.Redis(moved.host, moved.port).set("a", 1)
+            break
+        assert {renamed_late}, "an announced host name was not rewritten"
+"""
+
+
+@contextlib.contextmanager
+def cluster_with_host_names(folder: Path) -> Iterator[list[int]]:
+    """Start two primaries that announce themselves as localhost; yield their ports."""
+    with contextlib.closing(external_servers.Servers(folder, server("redis-7.0"))) as servers:
+        ports = [servers.ports.take(), servers.ports.take()]
+        for half, port in enumerate(ports):
+            servers.start(
+                port, "--cluster-enabled", "yes", "--cluster-announce-hostname", "localhost",
+                "--cluster-preferred-endpoint-type", "hostname",
+            )  # fmt: skip
+            ask(port, "CLUSTER", "SET-CONFIG-EPOCH", half + 1)
+            ask(port, "CLUSTER", "ADDSLOTSRANGE", 8192 * half, 8192 * half + 8191)
+        ask(ports[0], "CLUSTER", "MEET", "127.0.0.1", ports[1])
+
+        def is_ready(port: int) -> bool:
+            names = str(ask(port, "CLUSTER", "SLOTS")).count("localhost")
+            return names == 2 and "cluster_state:ok" in str(ask(port, "CLUSTER", "INFO"))
+
+        for port in ports:
+            servers.wait(is_ready, port, "the cluster is not ready")
+        yield ports
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("late", [False, soak(True)], ids=["rewritten", "bypass-detected"])
+def test_a_cluster_that_announces_host_names(tmp_path: Path, late: bool) -> None:
+    """A name that is announced only after the start is not rewritten, but its use is detected."""
+    with cluster_with_host_names(tmp_path) as ports:
+        program = tmp_path / "app.py"
+        program.write_text(FOLLOWS_MOVED.format(renamed_late=ports if late else []))
+        spec = Spec(
+            target="cluster", addresses=addresses(ports[:1]), time_limit_s=60,
+            application=f"{sys.executable} {program}", seed=1,
+        )  # fmt: skip
+        campaign.execute(spec, folder := plan_run(tmp_path / "results", "names"))
+        assert ask(ports[1], "GET", "a") == "1"
+    results = campaign.judge(folder).results
+    assert results.valid == ("unknown" if late else True)
+    assert ("to LOCALHOST:" in str(results.claims)) is late

@@ -7,13 +7,17 @@ from typing import Final
 
 import redis.exceptions as rx
 
+from harness.application.recording import frames
 from harness.application.recording.operations import Recording
 from harness.application.running.variables import credentials_of
 from harness.clients import ConnectFailed, RedisConnection, WrongReply
+from harness.environments.naming import REDIRECTIONS
 from harness.environments.protocol import CanStart, ServesApplications
 from harness.history.application_events import OthersSeen
+from harness.history.events import Doubt
 from harness.probes.existing import Existing, add_existing
 from harness.probes.others import Others
+from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 
 ASK_S: Final = 2.0  # the longest that a server may take to answer
@@ -50,9 +54,28 @@ class Beside:
         if not whole:
             return OthersSeen(untold="some of the application's traffic was not recorded")
         own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
-        return await self._others.seen(
+        seen = await self._others.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()
         )
+        if seen.written and (address := self._foreign_redirection()) is not None:
+            what = (
+                f"a server redirected the application to {address}, which bypasses the recorder, "
+                f"and unrecorded writes reached {', '.join(seen.written)}; they were not checked"
+            )
+            self._run.note(Doubt(what=what))
+        return seen
+
+    def _foreign_redirection(self) -> str | None:
+        """Return the first address in a redirection that the proxy has not rewritten."""
+        env = self._run.env
+        assert isinstance(env, ServesApplications)
+        public = {"{}:{}".format(*env.public_address(node)) for node in env.nodes}
+        for frame in frames.read(self._run.folder.path / TRAFFIC):
+            if frame.kind == frames.REPLY and frame.data.startswith(REDIRECTIONS):
+                address = frame.data.split()[-1].decode(errors="replace")
+                if address not in public:
+                    return address
+        return None
 
 
 async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
