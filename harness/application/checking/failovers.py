@@ -32,7 +32,9 @@ NEAR: Final = 64  # operations that are taken back from where a fault began
 SOON_NS: Final = 50_000_000  # after the beginning of a fault
 EXACT: Final = 50_000  # operations that are executed to find one moment,
 MOST: Final = 100_000  # and all moments
-BESIDE: Final = 4  # writes that may stay although one that was under way with them is lost
+WINDOW: Final = 128  # operations before a cut whose order a search may change
+SEARCHES_PER_PLACE: Final = 24
+MAX_SEARCHED: Final = 30_000  # operations that the searches of a shard execute
 SCRIPT: Final = 20  # operations that take as long as a script
 Changes = Sequence[tuple[int, str, str | None]]  # since when, in ns, a shard has had which primary
 
@@ -183,6 +185,8 @@ class _Shard:
         self._unseen: list[_Unseen] = []
         self._hopeless: set[tuple[bool, int]] = set()  # doubts that nothing explains, by call
         self._executed = 0  # operations, to find what was lost
+        self._searched = 0  # operations, in searches around cuts
+        self._reordered = 0  # how often such a search succeeded
         self._terms: list[tuple[int, int]] = []  # where each begins in the course, and its end
 
     def take(self, term: Term) -> None:
@@ -197,7 +201,7 @@ class _Shard:
             trial = _Trial(self._model, self._course.keyspace, self._former, searches=searches)
             some = sorted([*known, *self._left_open()], key=lambda op: op.call)
             trial.run(some)
-            order = trial.take_back()
+            order = _in_real_time(trial.take_back())
             if not trial.doubts:
                 break
             more = [*some, *trial.asked]
@@ -233,7 +237,7 @@ class _Shard:
         lost it, but one before may have, of which nobody had seen all. `whole`: all that came later
         must follow, and not only what came until a doubt: else two failovers have lost something
         that one has shown."""
-        course, before = self._course, len(self.gone)
+        course, before, reordered = self._course, len(self.gone), self._reordered
         groups = _groups(some)
         first: dict[int, Done] = {}  # of each group of keys, as it may explain the others
         for op in doubts:
@@ -256,13 +260,13 @@ class _Shard:
                 end = OPEN - 1 if whole else doubt.ret
                 its = [op for op in its if op.call < end]
                 taken = len(self.gone)
-                cut[group] = self._cut(places, keys, its, end) or (
-                    not kept and self._put_back(known, keys, its, end)
+                cut[group] = (
+                    self._cut(places, keys, its, end)
+                    or (not kept and self._put_back(known, keys, its, end))
+                    or (whole and self._cut_with_search(self._places(start, until), keys, its))
                 )
                 if not cut[group]:
                     left.append(doubt)
-                elif len(self.gone) > taken:
-                    self._keep_beside(self.gone[known:], groups)
                 if len(self.gone) != taken:
                     places = self._places(start, until)
             doubts = left
@@ -273,7 +277,7 @@ class _Shard:
             for op in its:
                 course.go_on(op)
         self._hopeless.update((whole, op.call) for op in doubts)
-        return len(self.gone) > before
+        return len(self.gone) > before or self._reordered > reordered
 
     def _lost_all(self, some: Sequence[Done]) -> bool:
         """Take back everything, if only a server without data explains what came later."""
@@ -286,20 +290,32 @@ class _Shard:
             self._course.go_on(op)
         return False
 
-    def _keep_beside(self, gone: Sequence[Done], groups: Groups) -> None:
-        """Keep writes after all that were under way together with the first one that is lost, as
-        they may have been executed before that, if what came later can follow."""
-        ends = sorted(op.ret for op in gone)[:2]
-        for op in sorted(gone, key=lambda op: op.call)[:BESIDE]:
-            if len(ends) < 2 or op.call >= (ends[1] if op.ret == ends[0] else ends[0]):
-                break
-            its = {id(its): its for key in op.keys if key in groups for its in [groups[key][1]]}
-            right = self._course.go_on(op)
-            if right and all(self._follow(each, OPEN - 1) for each in its.values()):
-                self.gone.remove(op)
-                ends = sorted(op.ret for op in self.gone if op in gone)[:2]
-            else:
-                self._course.go_back()
+    def _retain_concurrent(self, undone: list[Done], keys: set[bytes]) -> list[Done]:
+        """Execute again the undone operations that may have preceded the first lost one.
+
+        The replay orders concurrent operations on different keys arbitrarily, so the writes that a
+        replica received need not be a prefix of its order. An operation must be lost only if it
+        follows a lost one in real time, on its connection or on one of its keys.
+
+        Args:
+            undone: The operations that were just undone, the last one first.
+            keys: The keys whose replies show the loss.
+
+        Returns:
+            The operations that remain lost, the last one first.
+        """
+        lost, lost_keys = list[Done](), set(keys)
+        first_reply, connections = OPEN, set[int]()
+        for op in reversed(undone):
+            follows = op.call > first_reply or op.connection in connections or op.whole
+            if lost and not follows and lost_keys.isdisjoint(op.keys):
+                self._course.go_on(op)
+                continue
+            lost.append(op)
+            lost_keys |= op.keys
+            connections.add(op.connection)
+            first_reply = -1 if op.whole else min(first_reply, op.ret)
+        return lost[::-1]
 
     def _cut(
         self, places: Iterable[tuple[int, int, int]], keys: set[bytes], its: Sequence[Done],
@@ -321,7 +337,7 @@ class _Shard:
                 if self._executed > limit:
                     break
                 if self._follow(its, until):
-                    self.gone += taken
+                    self.gone += self._retain_concurrent(taken, keys)
                     return True
                 if len(course.done) == start:
                     break
@@ -333,6 +349,51 @@ class _Shard:
             while taken:
                 course.go_on(taken.pop())
         return False
+
+    def _cut_with_search(
+        self, places: Iterable[tuple[int, int, int]], keys: set[bytes], later: Sequence[Done]
+    ) -> bool:
+        """Like `_cut`, but also search for another order of the operations around each cut.
+
+        The old primary's replies may allow several orders of concurrent writes, of which only the
+        new primary's replies show the real one.
+        """
+        course, undone = self._course, list[Done]()
+        for start, place, _ in places:
+            if self._searched > MAX_SEARCHED:
+                break
+            while len(course.done) > place:
+                undone.append(course.go_back())
+            for _ in range(SEARCHES_PER_PLACE):
+                if self._searched > MAX_SEARCHED:
+                    break
+                if self._reorder(max(0, len(course.done) - WINDOW), later):
+                    self.gone += self._retain_concurrent(undone, keys)
+                    return True
+                if len(course.done) == start:
+                    break
+                while len(course.done) > start:
+                    undone.append(course.go_back())
+                    if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
+                        break
+            self._searched += len(undone)
+            while undone:
+                course.go_on(undone.pop())
+        return False
+
+    def _reorder(self, start: int, later: Sequence[Done]) -> bool:
+        """Reorder the course from an index on so that later operations can follow, if possible."""
+        course = self._course
+        window = [course.go_back() for _ in range(len(course.done) - start)][::-1]
+        members = set(window)
+        trial = _Trial(self._model, course.keyspace, (), searches=True)
+        trial.run(sorted({*window, *later}, key=lambda op: op.call), OPEN - 1)
+        order = trial.take_back()
+        self._searched += len(order) + SCRIPT * sum(op.f == "script" for op in order)
+        self._reordered += not trial.doubts
+        for op in window if trial.doubts else _in_real_time([op for op in order if op in members]):
+            course.go_on(op)
+        return not trial.doubts
 
     def _put_back(self, known: int, keys: set[bytes], its: Sequence[Done], until: int) -> bool:
         """Execute again what was taken back, until others can follow: for the keys of a doubt, any
@@ -408,6 +469,24 @@ class _Shard:
             course.go_back()
         until.update(dict.fromkeys(until.keys() & set(course.keyspace.keys), OPEN))
         return [_Unseen(write, {key: until[key] for key in keys}) for write, keys in found]
+
+
+def _in_real_time(order: Sequence[Done]) -> list[Done]:
+    """Return an equivalent order that respects real time across keys, too.
+
+    A replay that reorders the operations on some keys moves them behind those on other keys. Here
+    each operation gets the latest position that its reply and its successors on its keys allow.
+    """
+    next_on: dict[bytes, int] = {}
+    positions: dict[Done, int] = {}
+    earliest = next_flush = OPEN
+    for op in reversed(order):
+        successors = [earliest] if op.whole else [next_on.get(key, OPEN) for key in op.keys]
+        positions[op] = position = min(op.ret, next_flush, *successors)
+        next_on.update(dict.fromkeys(op.keys, position))
+        earliest = min(earliest, position)
+        next_flush = position if op.whole else next_flush
+    return sorted(order, key=positions.__getitem__)
 
 
 def _late(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence[Done]]:

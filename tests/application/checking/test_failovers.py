@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from harness.application.checking.checks import Judgement
@@ -55,6 +55,9 @@ def with_primaries(served: Served, changes: list[tuple[int, str, str | None]]) -
 
 
 @given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
+@example(10839072, [7])  # a short search has moved the queue's operations behind later ones
+@example(7, [2, 6, 10])  # a retained write is replayed after a lost write to another key
+@example(239, [3])  # only the new primary shows the order of two pushes
 @settings(max_examples=amount(12, 100), deadline=None)
 def test_several_failovers_lose_what_is_named_and_nothing_else(
     seed: int, counts: list[int]
