@@ -29,7 +29,7 @@ from targets.engine.model_keyspace import (
     Watch,
     encoded,
 )
-from targets.engine.model_lua import FirstCommand
+from targets.engine.model_lua import FirstCommand, keys_named
 from targets.engine.model_parts import Differences, differences
 from targets.engine.model_protocol import NEVER_MS
 from targets.engine.model_replies import reply_of
@@ -38,7 +38,7 @@ from targets.engine.model_values import Given, given, shown
 from targets.engine.model_waits import alone, served
 from targets.engine.resp import Error
 from targets.engine.state import State
-from targets.engine.table import CommandSpec, find, merged
+from targets.engine.table import find, merged
 from targets.engine.values import Library
 from targets.engine.version import REFERENCE, Version, names_version, unjudged, version_named
 from targets.engine.words import bytes_of
@@ -121,12 +121,13 @@ class RecordedCommands:
         return libraries[name].functions
 
     def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
-        """Return (whether a command may write, the keys that it names); None if the server has no
-        such command."""
+        """Return (whether a command may write, the keys that it names); None if the model lacks
+        the command, or cannot find its keys and a newer server may execute it as a write."""
         entry = find(self._commands, tuple(command))
-        if entry is None:
+        keys = keys_named(entry, tuple(command))
+        if entry is None or (keys is None and entry.write):
             return None
-        return entry.write or entry.name in WRITING, _keys_of(entry, tuple(command))
+        return entry.write or entry.name in WRITING, keys or ()
 
     def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
         """Return whether a replica would have refused a script, whatever its data: it writes before
@@ -159,8 +160,7 @@ class RecordedCommands:
         if (trace := self._programs.trace(words)) is not None:
             return trace.keys
         command = encoded(words)
-        entry = find(self._commands, command)
-        return () if entry is None else tuple(_keys_of(entry, command))
+        return tuple(keys_named(find(self._commands, command), command) or ())
 
     def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
         """Return what a command does that waited for several keys, on the one that served it; None
@@ -347,14 +347,6 @@ class RecordedCommands:
             tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
             tuple(sorted(keyspace.broken)),
         )
-
-
-def _keys_of(entry: CommandSpec[Any], command: tuple[bytes, ...]) -> Sequence[bytes]:
-    """Return the keys that a command names; none if it is refused for its arguments."""
-    try:
-        return entry.keys_of(command) if entry.fits(command) else ()
-    except Error:
-        return ()
 
 
 def _reply_of(words: Sequence[Any], reply: Any) -> Any:

@@ -39,6 +39,8 @@ _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKE
 _REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 # Texts of errors with which a server refuses to execute a command that the model may know.
 _NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
+# Errors with which a server rejects the arguments of a command before it changes anything.
+_BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
 FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
 SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # concern all keys, as DEBUG POPULATE does
 ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}  # may write, but replicas execute them, too
@@ -364,6 +366,8 @@ class Collected:
         made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             made.writes = made.writes and made.type == "info"  # a command that fails has no effect
+            if made.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
+                made.type, made.error = "fail", error_of(exchange.reply)
         if not done or exchange.reply is None or made.f == "other":
             return
         if form != "exec":

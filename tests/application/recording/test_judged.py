@@ -94,6 +94,32 @@ def test_flushes_are_told_apart_and_happen_only_if_the_server_says_so(steps, ste
         assert False not in verdicts(tape).values()
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("newer", ["INCR a BY 5", "GETSET a 6 KEEPTTL", "RENAME b a FORCE"])
+def test_a_known_command_with_more_arguments_may_have_written(tmp_path, newer, in_transaction):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("MSET a 1 b 6")
+    tape.say("GET a", bulk(b"1"))
+    if in_transaction:
+        tape.say("MULTI")
+        tape.say(newer, QUEUED)
+        tape.say("EXEC", b"*1\r\n+OK\r\n")
+    else:
+        tape.say(newer)
+    tape.say("GET a", bulk(b"6"))
+    assert False not in verdicts(tape).values()
+
+
+def test_a_command_with_rejected_arguments_has_written_nothing(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("INCR a BY 5", b"-ERR wrong number of arguments for 'incr' command\r\n")
+    tape.say("GET a", bulk(b"6"))
+    assert False in verdicts(tape).values()
+
+
 DELETE = "for _, k in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', k) end"
 
 
