@@ -3,7 +3,7 @@
 MONITOR reveals two things that replies do not: when each command was executed, and which commands
 a script executed. The time is only a hint, which is used if it lies between request and reply. A
 trace is evidence, so it is used only if arguments, order and time all match, and if the output is
-known to continue past the script: a killed server may not have sent its last lines.
+known to be complete past the script: a killed server may not have sent its last lines.
 """
 
 from __future__ import annotations
@@ -17,28 +17,35 @@ from harness.application.recording.conversations import Exchange, Trace
 from harness.application.recording.resp import Words, words_of
 
 GAP: Final = b"\r\n+gap\r\n"  # written where the observer lost its connection
+CLOSED: Final = b"+closed\r\n"  # written where the server closed it after a complete write
 CHUNK_BYTES: Final = 1 << 16
+END_NS: Final = 1 << 62  # after all output
 RESOLUTION_NS: Final = 2_000  # of MONITOR's timestamps, which are truncated to microseconds
 SCRIPT_CALLS: Final = frozenset(
     {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
 )
-# Groups: the time, the client's port, and the arguments if they are needed (a script call, a PING,
-# or a command of a script, which has no port). A gap matches with empty groups.
+# Groups: the marker GAP or CLOSED, or else the time, a command of a script, the client's port, and
+# the arguments if they are needed (a script call or a PING).
 _LINE: Final = re.compile(
-    rb"^\+(?:gap|(\d+\.\d+) \[\d+ (?:lua\] ([^\r]*)|[^ ]*?:(\d+)\] "
+    rb"^\+(?:(gap|closed)|(\d+\.\d+) \[\d+ (?:lua\] ([^\r]*)|[^ ]*?:(\d+)\] "
     rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|))',
     re.MULTILINE,
 )
 
 
 class _ScriptCall:
-    """A script call as MONITOR showed it. `continued_ns`: the time until which the output is known
-    to have no gap after it."""
+    """A script call as MONITOR showed it.
+
+    Attributes:
+        ended: The output shows that the script has ended.
+        continued_ns: The time until which the output is known to have no gap after it.
+    """
 
     def __init__(self, arguments: bytes, time_ns: int, stretch: list[int]) -> None:
         self.arguments = arguments
         self.time_ns = time_ns
         self.commands: list[bytes] = []
+        self.ended = False
         self._stretch = stretch
 
     @property
@@ -75,13 +82,21 @@ class _Output:
 
     def read_past(self, time_ns: int) -> None:
         while self.read_ns <= time_ns:
-            self._drop_others(time_ns)
-            more = self._file.read(max(CHUNK_BYTES, len(self._rest)))
-            if not more:
-                self.read_ns = 1 << 62
-                return
-            lines, _, self._rest = (self._rest + more).rpartition(b"\n")
-            self._take(lines)
+            self._read_chunk(time_ns)
+
+    def read_rest(self, script: _ScriptCall, now_ns: int) -> None:
+        """Read on for as long as more commands of a script may follow."""
+        while script is self._script and self.read_ns < END_NS:
+            self._read_chunk(now_ns)
+
+    def _read_chunk(self, now_ns: int) -> None:
+        self._drop_others(now_ns)
+        more = self._file.read(max(CHUNK_BYTES, len(self._rest)))
+        if not more:
+            self.read_ns = END_NS
+            return
+        lines, _, self._rest = (self._rest + more).rpartition(b"\n")
+        self._take(lines)
 
     def _drop_others(self, time_ns: int) -> None:
         """Forget the past lines of replication links and of the harness's own connections."""
@@ -92,8 +107,10 @@ class _Output:
 
     def _take(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
-        for seconds, of_script, port, arguments in _LINE.findall(lines):
-            if not seconds:
+        for marker, seconds, of_script, port, arguments in _LINE.findall(lines):
+            if marker:
+                if self._script is not None:
+                    self._script.ended = marker == b"closed"
                 self._stretch, self._script = [-1], None
                 continue
             shown_ns = int(float(seconds) * 1e9) - offset_ns
@@ -108,9 +125,13 @@ class _Output:
                 continue
             client = clients.get(port) or self.client(port)
             client.times.append(time_ns)
-            if not arguments:
-                self._script = None
-            elif arguments[:2] not in (b'"P', b'"p'):  # a PING may be answered during a script
+            if self._script is None and not arguments:
+                continue
+            if arguments[:2] in (b'"P', b'"p'):  # a PING may be answered during a script
+                continue
+            if self._script is not None:
+                self._script.ended, self._script = True, None
+            if arguments:
                 self._script = _ScriptCall(arguments, time_ns, self._stretch)
                 client.scripts.append(self._script)
         self.read_ns = time_ns
@@ -145,7 +166,8 @@ class Monitored:
 
     def traces(self, exchange: Exchange, calls: Sequence[Words]) -> list[Trace] | None:
         """Return the commands that each script call of an exchange executed; None if any is not
-        certain. Call this after `executed_ns`."""
+        certain. For an answered exchange, call this after `executed_ns`."""
+        self._output.read_past(exchange.returned)
         found = [self._trace(exchange, call) for call in calls]
         if not self._output.has_traces or None in found:
             return None
@@ -165,7 +187,9 @@ class Monitored:
         if not in_time and (exchange.reply is None or exchange.reply[:1] not in b"*~%:$+_,#=("):
             return None
         script = scripts.popleft()
-        if not in_time or script.continued_ns <= exchange.returned:
+        if exchange.reply is None:
+            self._output.read_rest(script, exchange.returned)
+        if not in_time or not (script.ended or script.continued_ns > exchange.returned):
             return None
         return [words_of(command) for command in script.commands]
 

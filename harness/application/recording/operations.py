@@ -98,8 +98,8 @@ class _Connection:
             self._all.unanswered[self._session.node, exchange.name] += 1
         elif self.monitored is not None:
             executed_ns = self.monitored.executed_ns(exchange)
-            if self._queued_scripts or exchange.name in SCRIPT_CALLS:
-                self._trace(self.monitored, exchange, reply)
+        if self.monitored is not None and (self._queued_scripts or exchange.name in SCRIPT_CALLS):
+            self._trace(self.monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
         elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
@@ -110,16 +110,18 @@ class _Connection:
         if len(made) > before and reply is not None:
             self._unheard.extend((exchange.number, each) for each in made[before:])
 
-    def _trace(self, monitored: Monitored, exchange: Exchange, reply: bytes) -> None:
+    def _trace(self, monitored: Monitored, exchange: Exchange) -> None:
         """Add to a script call, or to the EXEC of queued calls, what the scripts executed."""
+        reply = exchange.reply
         if exchange.name in SCRIPT_CALLS:
-            if reply == b"+QUEUED\r\n":
+            if reply == b"+QUEUED\r\n" or (reply is None and self._session.in_transaction):
                 self._queued_scripts.append(exchange.words)
             else:
                 exchange.traces = monitored.traces(exchange, [exchange.words])
         elif exchange.name in (b"EXEC", b"DISCARD", b"RESET"):
             calls, self._queued_scripts = self._queued_scripts, []
-            if exchange.name == b"EXEC" and reply[:1] == b"*" and reply[1:2] != b"-":
+            may_have_run = reply is None or (reply[:1] == b"*" and reply[1:2] != b"-")
+            if exchange.name == b"EXEC" and may_have_run:
                 exchange.traces = monitored.traces(exchange, calls)
 
 

@@ -61,6 +61,10 @@ class Session:
         self._queued_change = False  # the transaction has a command that changes this state
         self._listener = listener
 
+    @property
+    def in_transaction(self) -> bool:
+        return self._queue is not None
+
     def take(self, exchange: Exchange) -> None:
         """Follow an exchange. One without a reply is taken as executed, so that what came after it
         is understood."""

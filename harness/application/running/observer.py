@@ -16,7 +16,7 @@ from functools import partial
 from typing import IO, Final
 
 from harness.application.recording.final_read import packed
-from harness.application.recording.monitor import GAP, Monitor
+from harness.application.recording.monitor import CLOSED, GAP, Monitor
 from harness.application.running.final_read import connected
 from harness.application.running.variables import credentials_of
 from harness.errors import EnvironmentFailed
@@ -27,6 +27,8 @@ RECONNECT_S: Final = 0.05
 ATTACH_S: Final = 2.0  # the longest wait for a node at the start and at the end
 MAX_BYTES: Final = 8 << 30  # of one node's output; the rest of the run is not observed
 RECEIVE_BYTES: Final = 1 << 20
+# A server writes its output between commands, and so little of it in one piece.
+WHOLE_WRITE_BYTES: Final = 1 << 15
 
 
 class _NodeObserver(threading.Thread):
@@ -53,16 +55,22 @@ class _NodeObserver(threading.Thread):
             self.stopping.wait(ATTACH_S if self.attached.is_set() else 0)
             return
         self.attached.set()
+        tail = b""  # the output since the last reply to PING, while it is short
         while True:
             last = self.stopping.wait(POLL_S)
             # The line of this PING proves that no output before it is missing.
-            server.sendall(packed([b"PING"]))
+            with contextlib.suppress(ConnectionError):  # the last output can still be read
+                server.sendall(packed([b"PING"]))
             received = b""
             while b"+PONG\r\n" not in received and b"\n-" not in b"\n" + received:
-                more = server.recv(RECEIVE_BYTES)
+                more = _receive(server)
+                if not more and _is_whole(tail):
+                    self._write(CLOSED)
                 if not more or not self._write(more):
                     return
                 received = received[-8:] + more
+                tail = (tail + more)[-WHOLE_WRITE_BYTES:]
+            tail = tail.rpartition(b"+PONG\r\n")[2]
             if last:
                 return
 
@@ -79,6 +87,19 @@ class _NodeObserver(threading.Thread):
         self.join(ATTACH_S)
         with self._writing:
             self._detached = True
+
+
+def _receive(server: socket.socket) -> bytes:
+    try:
+        return server.recv(RECEIVE_BYTES)
+    except ConnectionError:
+        return b""
+
+
+def _is_whole(tail: bytes) -> bool:
+    """Return whether the last output of a closed connection ends between two commands. A server
+    that replied -BUSY has written in the middle of a script."""
+    return len(tail) < WHOLE_WRITE_BYTES and tail[-2:] in (b"", b"\r\n") and b"-BUSY " not in tail
 
 
 class Observer:

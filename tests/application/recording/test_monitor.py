@@ -7,7 +7,7 @@ import io
 import pytest
 
 from harness.application.recording.conversations import Exchange
-from harness.application.recording.monitor import GAP, Monitor
+from harness.application.recording.monitor import CLOSED, GAP, Monitor
 
 CALL = (b"EVALSHA", b"abc", b"1", b"k")
 SHOWN = '"EVALSHA" "abc" "1" "k"'
@@ -55,6 +55,24 @@ def test_a_trace_has_the_commands_of_its_script_with_their_bytes():
 def test_a_trace_that_may_lack_its_end_is_not_used(after):
     monitored = connection(line(12, 7, SHOWN), line(12, "lua", '"DEL" "k"'), *after)
     assert traces(monitored, 10, 20) is None
+
+
+@pytest.mark.parametrize("reply", [b":1\r\n", None])
+@pytest.mark.parametrize(
+    "after",
+    [[CLOSED, GAP], [line(13, 8, '"GET" "k"'), GAP], [line(30, 9, '"PING"')]],
+    ids=["the server closed the connection", "another command followed", "the output continues"],
+)
+def test_a_trace_is_used_once_its_script_has_ended(after, reply):
+    monitored = connection(line(12, 7, SHOWN), line(12, "lua", '"DEL" "k"'), *after)
+    assert traces(monitored, 10, 20, reply) == [[(b"DEL", b"k")]]
+
+
+def test_a_script_may_outlast_its_connection(monkeypatch):
+    monkeypatch.setattr("harness.application.recording.monitor.CHUNK_BYTES", 8)
+    pings = [line(ms, 9, '"PING"') for ms in range(13, 40)]
+    monitored = connection(line(12, 7, SHOWN), *pings, line(41, "lua", '"DEL" "k"'), CLOSED)
+    assert traces(monitored, 10, 20, None) == [[(b"DEL", b"k")]]
 
 
 def test_commands_before_their_script_call_disable_traces():

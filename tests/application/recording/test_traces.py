@@ -80,6 +80,20 @@ class Server:
         self.tape.tell(encode(reply, 2))
         return reply
 
+    def unanswered(self, *commands, durable):
+        """Execute commands on a second connection, which ends before any reply."""
+        self.tape.open(2)
+        self.tape.add(frames.PORT, 2, b"8")
+        for words in commands:
+            self.tape.ask(list(_bytes(words)), 2)
+        state, self.state = self.state, self.state if durable else State()
+        for words in commands:
+            self._show("127.0.0.1:8", _bytes(words))
+            for command in self.unrecorded(*words)[1] if len(words) > 1 else ():
+                self._show("lua", command)
+        self.state = state
+        self.tape.add(frames.CLOSED, 2, frames.BY_SERVER)
+
     def _show(self, origin, command, later_ns=MS // 2):
         quoted = " ".join(json.dumps(word.decode()) for word in command)
         time = (self.tape.time + later_ns) / 1e9
@@ -115,6 +129,22 @@ def test_a_trace_makes_writes_after_the_time_exact(tmp_path, lost):
     for key in keys if lost else ():
         if key.startswith(lost):
             server.state.drop(key)
+    server.read_all(keys)
+    assert (False in server.verdicts()) if lost else server.verdicts() == {True}
+
+
+@pytest.mark.parametrize("lost", [False, True])
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_an_unanswered_script_affects_only_the_keys_of_its_trace(
+    tmp_path, in_transaction, durable, lost
+):
+    server, call = Server(tmp_path), ("EVAL", STAMP, 0, "v")
+    server("EVAL", STAMP, 0, "first")
+    server.unanswered(*[("MULTI",), call, ("EXEC",)] if in_transaction else [call], durable=durable)
+    keys = list(server.state)
+    if lost:
+        server.state.drop(b"plain")
     server.read_all(keys)
     assert (False in server.verdicts()) if lost else server.verdicts() == {True}
 
