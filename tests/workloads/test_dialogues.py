@@ -17,6 +17,7 @@ from harness.checkers.claims.dialogues import WRONG
 from harness.checkers.claims.durable import EARLY
 from harness.errors import UsageError
 from harness.history.dialogues import ANSWER, MOVE, PAUSE, Step
+from harness.history.events import FaultEnded
 from harness.history.record import Results
 from harness.points import telling
 from harness.results import plan_run
@@ -71,12 +72,20 @@ def test_a_bug_is_found_and_its_absence_too(tmp_path: Path, bug: str, seed: int)
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1, nightly=2))
 @pytest.mark.parametrize("bug", BUGS)
-def test_generated_dialogues_find_a_bug(tmp_path: Path, bug: str, seed: int) -> None:
+def test_generated_dialogues_find_a_bug(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, seed: int
+) -> None:
+    # A script with a loop gets the primary a long lease. If it is partitioned then, the shard has
+    # no primary for ten seconds, and the remaining faults are skipped.
+    monkeypatch.setattr("harness.workloads.dialogues.LOOPING", range(0))
     kind, planned, _ = BUGS[bug]
     faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
-    results = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,
-                       options=SIMULATED["options"], bug=bug, seed=seed).results  # fmt: skip
-    assert kind in results.claims["dialogues"].evidence["violations"]
+    done = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,
+                    options=SIMULATED["options"], bug=bug, seed=seed)  # fmt: skip
+    ended = done.recorded.events.of(FaultEnded)
+    assert sum(event.what.effective for event in ended) == len(faults)
+    verdict = done.results.claims["dialogues"]
+    assert kind in verdict.evidence.get("violations", ()), verdict.why
 
 
 @pytest.mark.parametrize("seed", seeds(1))
