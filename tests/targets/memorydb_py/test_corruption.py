@@ -38,7 +38,9 @@ def corrupt_a_store(seed: int, bits: int, which: Sequence[int]) -> tuple[int, in
             last = await appended(logs, last, b"entry %d" % i)
         az = AZS[seed % 3]
         disk = logs.world.disk(az)
-        size = sum(disk.size(name) for name in disk.names())
+        await asyncio.sleep(0.5)  # a quorum has synced the entries, but this AZ may lag behind
+        assert disk.lasting_sizes() == {name: disk.size(name) for name in disk.names()}
+        size = sum(disk.lasting_sizes().values())
         for position in which:
             logs.world.kill(logs.azs[az])
             names, at = [n for n in disk.names() if "damaged-" not in n], position
