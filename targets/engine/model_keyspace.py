@@ -111,6 +111,8 @@ class Keyspace:
         self.written: set[bytes] = set()
         self.used: dict[bytes, Copy] = {}
         self.reasons: dict[bytes, str] = {}
+        self.skipped: set[str] = set()  # the commands of which some reply was not compared
+        self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
         self.lapsed = 0
         self.clustered = False
         self.shared = False
@@ -242,6 +244,12 @@ class Keyspace:
         end = self.state.expires.get(key, NEVER_MS)
         return end.earliest if isinstance(end, Deadline) else end
 
+    def lifetime(self, key: bytes) -> int:
+        """Return like `until`, but 0 for an absent key, and no limit if it may have no TTL."""
+        if key not in self.state.values and key not in self.unknown:
+            return 0
+        return NEVER_MS if self.state.expires.get(key, 0) >= NEVER_MS else self.until(key)
+
     def put_back(self, copies: Mapping[bytes, Copy]) -> None:
         """Let keys hold again what they held."""
         state = self.state
@@ -302,6 +310,7 @@ class Keyspace:
 
     def skip(self, sent: Sent) -> bool:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""
+        self.skipped.add(sent.entry.name)
         if sent.entry.write and not is_error(sent.seen):
             self.forget(destinations(sent.entry.name, sent.keys), sent.entry.name)
         return True
@@ -338,9 +347,10 @@ class Keyspace:
             matches = None
         if not sent.known:
             return True
+        self.expected = sent.words, (expected := self.shown(sent.words, reply))
         if matches is None or is_error(seen):
-            return agrees(name, self.shown(sent.words, reply), seen, spread)
-        return matches(self.shown(sent.words, reply), seen)
+            return agrees(name, expected, seen, spread)
+        return matches(expected, seen)
 
     def _unless_chosen(self, sent: Sent) -> bool:
         """Execute a command that leaves a choice to the server for some options or data."""

@@ -146,7 +146,7 @@ class ScriptedKeyspace(Keyspace):
             return False
         if done.diverged or done.stopped is not None or not known:
             return done.diverged
-        expected = self.shown(words, done.reply)
+        self.expected = words, (expected := self.shown(words, done.reply))
         if done.unordered is not None:
             expected, seen = (as_today(decoded(done.unordered), r) for r in (expected, seen))
         # Versions differ in the code that they give to a script's own error.

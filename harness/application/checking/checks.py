@@ -16,7 +16,8 @@ from typing import Any, Final
 import msgspec
 
 from harness.application.checking.blocking import settle
-from harness.application.checking.failovers import Failovers, Lost
+from harness.application.checking.effects import Lost
+from harness.application.checking.failovers import Failovers
 from harness.application.checking.formatting import (
     answer,
     command_name,
@@ -152,6 +153,8 @@ class Judgement:
         failovers: Failovers,
     ) -> bool:
         """Find what failovers have lost; return whether they explain the doubts."""
+        if not failovers.occurred(operations):
+            return False
         explained = failovers.explain(operations, unknown)
         if not explained.lost and not explained.stale:
             return not explained.doubts and len(explained.left) == len(operations)
@@ -345,9 +348,9 @@ def _not_checked(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
     asked = _keyless_commands(recorded)
     if PUBSUB & asked.keys():
         yield "the delivery of pub/sub messages"
-    skipped = coverage.unchecked_replies + Counter({name: asked[name] for name in TELLING})
+    skipped = sorted(coverage.unchecked_replies | {name for name in TELLING if asked[name]})
     if skipped:
-        yield f"replies to {_counts(skipped)}"
+        yield f"some replies to {listed([name.replace('|', ' ') for name in skipped])}"
 
 
 def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:

@@ -1,112 +1,196 @@
-"""Which writes of an application still had an effect when all of them were lost.
+"""Finds the lost writes that still had an effect, and what their loss did to each key.
 
-What the application has removed or replaced itself, it does not miss: an element that was pushed
-and popped again, a field that another write has set anew. So the writes are executed again, and
-each is remembered for the parts of the keys that it has changed, until these hold what they would
-without it.
+An application does not miss what it removed or replaced itself: an element that was pushed and
+popped again, a field that was set again, a key that has expired. So the lost operations are
+executed again, and each part of a key remembers the writes that gave it its value.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
 
+from harness.application.checking.formatting import is_error
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 
-# Commands that add to what a part holds, so that those before them matter, too. One that changes
-# bytes or bits within a value is not among them: it may have replaced just those of another one.
+TTL_PART: Final = "deadline"  # see `ServerModel.differences`
+# Commands that add to a part's value, so that earlier writes matter too. Commands that change bytes
+# or bits within a value are not among them: they may replace exactly what an earlier write set.
 ADDING: Final = frozenset(
     {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
      "ZINCRBY"}
 )  # fmt: skip
 
 
+Effect = Literal["missing", "reverted", "came-back", "ttl-reverted"]
+
+
+class KeyLoss(NamedTuple):
+    """How a key differs without the lost writes. Times are Unix milliseconds.
+
+    Attributes:
+        expected_until: When the key would have expired with the writes; 0 if they deleted it.
+        actual_until: When it expires without them; 0 if it is absent.
+        only_ttl: Whether the values are equal.
+    """
+
+    expected_until: int
+    actual_until: int
+    only_ttl: bool
+
+    def effect_at(self, time_ms: int) -> Effect | None:
+        """Return what a read would show; None if the key has expired either way."""
+        expected, actual = time_ms < self.expected_until, time_ms < self.actual_until
+        if expected and actual:
+            return "ttl-reverted" if self.only_ttl else "reverted"
+        return "missing" if expected else "came-back" if actual else None
+
+
+class Lost(NamedTuple):
+    """An acknowledged write that was lost.
+
+    Attributes:
+        shown: The first operation that shows the loss.
+        losses: The keys that still differed then; empty if the write's effect is not known.
+    """
+
+    write: Done
+    shown: Done
+    losses: Mapping[bytes, KeyLoss] = {}
+
+    @property
+    def keys(self) -> Iterable[bytes]:
+        return self.losses or self.write.keys
+
+
+def visible(losses: Mapping[bytes, KeyLoss], op: Done) -> dict[bytes, KeyLoss]:
+    """Return the losses whose keys had not expired either way when an operation was answered."""
+    return {key: loss for key, loss in losses.items() if loss.effect_at(op.value[3]) is not None}
+
+
 class _Part:
-    """A part of a key. `writes`: those that made it what it is, and not what it was."""
+    """A field, member, element, value or TTL of a key.
+
+    Attributes:
+        writes: The writes because of which it differs from its value before the lost operations.
+    """
 
     def __init__(self, before: Any) -> None:
         self.writes: list[Done] = []
-        self._before = before  # of elements: how many more there are
+        self._before = before  # for a list element: how many more there are than before
 
-    def change(self, op: Done, how: Any, *, adds: bool) -> None:
-        if type(how) is int:
-            self._count(op, how)
-        elif how[1] == self._before:
+    def change(self, op: Done, difference: Any, *, adds: bool) -> None:
+        if type(difference) is int:
+            self._count(op, difference)
+        elif difference[1] == self._before:
             self.writes = []
         else:
             self.writes = [*self.writes, op] if adds else [op]
 
     def _count(self, op: Done, more: int) -> None:
         before, self._before = self._before, self._before + more
-        taken_back = min(abs(before), abs(more)) if before * more < 0 else 0
-        del self.writes[:taken_back]
-        self.writes += [op] * (abs(more) - taken_back)
+        cancelled = min(abs(before), abs(more)) if before * more < 0 else 0
+        del self.writes[:cancelled]
+        self.writes += [op] * (abs(more) - cancelled)
 
 
 class _Key:
-    """What the writes did to a key."""
+    """The changes that the lost operations made to a key."""
 
-    def __init__(self, model: ServerModel, held: Any) -> None:
-        """`held`: a copy of the key without them."""
-        self._model = model
-        self._first = self._held = held
+    def __init__(self, model: ServerModel, keyspace: Keyspace, key: bytes, absent: Any) -> None:
+        """`absent`: the copy of a key that does not exist."""
+        self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
+        self._first = self._current = keyspace.copy(key)
+        self._first_until = self._until = keyspace.lifetime(key)
         self._last: Done | None = None
         self._parts: dict[Hashable, _Part] = {}
 
-    def change(self, op: Done, held: Any, *, adds: bool) -> None:
-        """Take an operation, and a copy of the key after it."""
-        found = self._model.differences(self._held, held)
-        self._held = held
-        if found is None:
+    def update(self, op: Done) -> None:
+        """Note that the key has changed or expired during an operation."""
+        after = self._keyspace.copy(self._key)
+        expired = op.is_read or 0 < self._until <= op.value[2]
+        if expired and self._last is not None:
+            self._change(self._last, self._absent, adds=False)
+        if not op.is_read:
+            self._change(op, after, adds=_adds(self._model, op, self._key))
+            self._until = self._keyspace.lifetime(self._key)
+
+    def _change(self, op: Done, after: Any, *, adds: bool) -> None:
+        differences = self._model.differences(self._current, after)
+        self._current = after
+        if differences is None:
             self._parts.clear()
-        elif found:
+        elif differences:
             self._last = op
-        for name, how in (found or {}).items():
-            if name is None:  # the order of elements, of which each has its own writes
+        for name, difference in (differences or {}).items():
+            if name is None:  # the order of a list, whose elements are parts of their own
                 continue
-            part = self._parts.get(name)
-            if part is None:
-                part = self._parts[name] = _Part(0 if type(how) is int else how[0])
-            part.change(op, how, adds=adds)
+            if name not in self._parts:
+                self._parts[name] = _Part(0 if type(difference) is int else difference[0])
+            self._parts[name].change(op, difference, adds=adds)
 
     def writes(self) -> list[Done]:
-        """Return the writes that have an effect."""
-        found = [op for its in self._parts.values() for op in its.writes]
-        if not found and self._last and self._model.differences(self._first, self._held):
+        """Return the writes that still have an effect."""
+        found = [op for part in self._parts.values() for op in part.writes]
+        if not found and self._last and self._model.differences(self._first, self._current):
             return [self._last]  # the same elements are in another order
         return found
+
+    def loss(self) -> KeyLoss:
+        differences = self._model.differences(self._first, self._current) or {}
+        return KeyLoss(self._until, self._first_until, differences.keys() == {TTL_PART})
 
 
 def effective(
     model: ServerModel,
     keyspace: Keyspace,
     execute: Callable[[Done], object],
-    writes: Iterable[Done],
-) -> list[tuple[Done, set[bytes]]]:
-    """Return the acknowledged writes among some that have an effect after all of them, each with
-    the keys that show it. `keyspace`: holds what was there without them, and all of them then.
-    `execute`: executes an operation in it."""
+    lost: Iterable[Done],
+) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
+    """Return the acknowledged writes that still have an effect after all lost operations, each
+    with the keys that show it.
+
+    Args:
+        model: The model of the server.
+        keyspace: The state without the lost operations; afterwards the state with them.
+        execute: Executes an operation in the keyspace.
+        lost: The lost operations, in order of execution.
+    """
     keys: dict[bytes, _Key] = {}
-    for op in writes:
+    absent = model.keyspace().copy(b"")
+    for op in lost:
         for key in keyspace.keys if op.whole else op.keys:
             if key not in keys:
-                keys[key] = _Key(model, keyspace.copy(key))
+                keys[key] = _Key(model, keyspace, key, absent)
         keyspace.written.clear()
         execute(op)
-        if not op.is_read:
-            for key in keyspace.written & keys.keys():
-                keys[key].change(op, keyspace.copy(key), adds=_adds(model, op, key))
-    found: dict[int, tuple[Done, set[bytes]]] = {}
-    for key, its in keys.items():
-        for op in its.writes():
-            if op.known:
-                found.setdefault(op.call, (op, set()))[1].add(key)
-    return list(found.values())
+        for key in keyspace.written:
+            if key in keys:
+                keys[key].update(op)
+    found: dict[Done, dict[bytes, KeyLoss]] = {}
+    for key, changes in keys.items():
+        if writes := [op for op in changes.writes() if op.known]:
+            loss = changes.loss()
+            for op in writes:
+                found.setdefault(op, {})[key] = loss
+    return list(found.items())
+
+
+def overwrites(model: ServerModel, op: Done, key: bytes) -> bool:
+    """Return whether an operation replaces a key regardless of its value."""
+    words, reply, *times = op.value
+    if op.whole:
+        return True
+    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
+        return False
+    keyspace = model.keyspace(op.keys)
+    keyspace.execute(op.f, (words, None, *times), False)
+    return key not in keyspace.unknown
 
 
 def _adds(model: ServerModel, op: Done, key: bytes) -> bool:
-    """Return whether an operation adds to what a key holds."""
+    """Return whether an operation adds to the value of a key."""
     words = op.value[0]
     commands: Sequence[Any] = words[2] if words[0] == "EXEC" else (words,)
     return any(

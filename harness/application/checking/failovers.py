@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.application.checking.effects import effective
+from harness.application.checking.effects import KeyLoss, Lost, effective, overwrites, visible
 from harness.application.checking.execution import Span, changes, executed, tried
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
@@ -27,6 +27,7 @@ from harness.application.checking.replay import Replay
 from harness.checkers.claims.promotions import SEEN_LATE_NS
 from harness.history.columns import OPEN
 
+EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
 ROUNDS: Final = 40  # replays after a failover, each from an earlier moment
 NEAR: Final = 64  # operations that are taken back from where a fault began
 SOON_NS: Final = 50_000_000  # after the beginning of a fault
@@ -49,19 +50,12 @@ class Term(NamedTuple):
     until: int
 
 
-class Lost(NamedTuple):
-    """An acknowledged write that is gone, and the first operation that shows it."""
+class _Use(NamedTuple):
+    """An operation of a new primary on a key, with the key's lifetime just before it."""
 
-    write: Done
-    shown: Done
-
-
-class _Unseen(NamedTuple):
-    """A lost write that no operation has shown. `keys`: those that had its effect, and until when
-    it can be missed: a key that had expired then would be gone, too."""
-
-    write: Done
-    keys: Mapping[bytes, int]
+    ret: int
+    op: Done
+    lifetime: int
 
 
 class Explained(msgspec.Struct):
@@ -152,6 +146,10 @@ class Failovers:
         self._changes = changes
         self._faults = faults
 
+    def occurred(self, operations: Sequence[Done]) -> bool:
+        """Return whether some shard's operations were answered in more than one term."""
+        return any(len(terms) > 1 for terms in terms_of(operations, self._changes))
+
     def explain(self, operations: Sequence[Done], unknown: Iterable[bytes]) -> Explained:
         """Explain operations, given in order of invocation. `unknown`: keys that may have had a
         value before."""
@@ -182,7 +180,7 @@ class _Shard:
         self._faults = faults
         self._open: list[Done] = []  # of unknown outcome
         self._former: set[int] = set()  # those of former primaries, by call
-        self._unseen: list[_Unseen] = []
+        self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []  # lost, but not yet shown
         self._hopeless: set[tuple[bool, int]] = set()  # doubts that nothing explains, by call
         self._executed = 0  # operations, to find what was lost
         self._searched = 0  # operations, in searches around cuts
@@ -431,44 +429,65 @@ class _Shard:
     # --- what is said of it
 
     def _look(self, gone: Sequence[Done], order: Sequence[Done]) -> None:
-        """Go on with the operations of a primary, and see what they show of those before."""
-        self._unseen += self._effective(gone)
-        first: dict[bytes, Done | None] = {}
-        late = _late(order, [op for op in gone if op.known and op.f == "read" and op.is_read])
-        unseen_keys = set[bytes]().union(*(each.keys for each in self._unseen))
-        for place, op in enumerate(order):
-            for key in (unseen_keys if op.whole else op.keys) - first.keys():
-                blind = op.whole or (
-                    not op.is_read and self._model.fixed(op.f, op.value, op.keys) is not None
-                )
-                first[key] = None if blind else op
-            self._course.go_on(op)
-            self.stale += [
-                read for read in late.get(place, ()) if not executed(self._course.keyspace, read)
-            ]
-        unseen = []
-        for each in self._unseen:
-            shown = [
-                its
-                for key, until in each.keys.items()
-                if (its := first.get(key)) is not None and its.value[3] < until
-            ]
-            if shown:
-                self.lost.append(Lost(each.write, min(shown, key=lambda op: op.ret)))
-            elif not each.keys.keys() <= first.keys():
-                unseen.append(each)
-        self._unseen = unseen
-
-    def _effective(self, gone: Sequence[Done]) -> list[_Unseen]:
-        """Return the acknowledged writes whose effect was there until it was lost. `gone`: the last
-        one first."""
+        """Execute the operations of a primary, and find the earlier losses that they show."""
         course = self._course
-        found = effective(self._model, course.keyspace, course.go_on, reversed(gone))
-        until = {key: course.keyspace.until(key) for _, keys in found for key in keys}
+        self._unseen += effective(self._model, course.keyspace, course.go_on, reversed(gone))
         for _ in gone:
             course.go_back()
-        until.update(dict.fromkeys(until.keys() & set(course.keyspace.keys), OPEN))
-        return [_Unseen(write, {key: until[key] for key in keys}) for write, keys in found]
+        late = _late(order, [op for op in gone if op.known and op.f == "read" and op.is_read])
+        later: dict[bytes, list[_Use]] = {key: [] for _, losses in self._unseen for key in losses}
+        for place, op in enumerate(order):
+            for key in later if op.whole else op.keys:
+                if key in later and op.known:
+                    later[key].append(_Use(op.ret, op, course.keyspace.lifetime(key)))
+            course.go_on(op)
+            self.stale += [
+                read for read in late.get(place, ()) if not executed(course.keyspace, read)
+            ]
+        for uses in later.values():
+            uses.sort(key=_reply_index)
+        unseen, self._unseen = self._unseen, []
+        for write, losses in unseen:
+            self._find_reader(write, losses, later)
+
+    def _find_reader(
+        self, write: Done, losses: Mapping[bytes, KeyLoss], later: Mapping[bytes, list[_Use]]
+    ) -> None:
+        """Report a lost write if the new primary used one of its keys before the key expired or was
+        overwritten. `later`: the uses of each key, in the order of their replies."""
+        readers, remaining = [], {}
+        for key, loss in losses.items():
+            op, remaining[key] = self._next_use(write, key, loss, later[key])
+            if op is None:
+                continue
+            if remaining[key].effect_at(op.value[3]) is None or overwrites(self._model, op, key):
+                del remaining[key]
+            else:
+                readers.append(op)
+        if readers:
+            first = min(readers, key=_reply_index)
+            self.lost.append(Lost(write, first, visible(remaining, first)))
+        elif remaining:
+            self._unseen.append((write, remaining))
+
+    def _next_use(
+        self, write: Done, key: bytes, loss: KeyLoss, uses: Sequence[_Use]
+    ) -> tuple[Done | None, KeyLoss]:
+        """Return the first operation that overwrites a key or should have seen a write to it, and
+        the loss at that moment. A stale primary may acknowledge the write long after the new
+        primary first used the key."""
+        for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
+            op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)
+            exists = now.effect_at(op.value[3]) in ("reverted", "ttl-reverted")
+            if exists and op.value[0][0] in EXISTENCE_READS:
+                continue
+            if op.call > write.ret or overwrites(self._model, op, key):
+                return op, now
+        return None, loss
+
+
+def _reply_index(op: Done | _Use) -> int:
+    return op.ret
 
 
 def _in_real_time(order: Sequence[Done]) -> list[Done]:

@@ -27,6 +27,8 @@ class Keyspace(Protocol):
     used: dict[bytes, Any]
     strangers: bool
     unbounded: bool
+    skipped: set[str]  # the commands of which some reply was not compared
+    expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
     @property
     def keys(self) -> list[bytes]:
@@ -66,6 +68,10 @@ class Keyspace(Protocol):
         """Return until when a key stays at least, in Unix milliseconds, if nobody changes it."""
         ...
 
+    def lifetime(self, key: bytes) -> int:
+        """Return like `until`, but 0 for an absent key, and no limit if it may have no TTL."""
+        ...
+
     def put_back(self, copies: Mapping[bytes, Any]) -> None:
         """Let keys hold again what they held."""
         ...
@@ -101,6 +107,10 @@ class ServerModel(Model, Protocol):
 
     def learn(self, scripts: Mapping[str, Any]) -> None:
         """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        ...
+
+    def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
+        """Return (whether a command may write, its keys); None for an unknown command."""
         ...
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:

@@ -75,7 +75,7 @@ class Reordered:
                 left -= len(last)
                 self._now.repeats -= len(last)
                 span = span or self._now.joined(back)
-                for key in set().union(*(o.keys for o in following)) - span.kept.keys():
+                for key in {key for o in following for key in o.keys if key not in span.kept}:
                     span.kept[key] = self._now.keyspace.copy(key)
                 later = [each for each in last[place:] if each not in own]
                 for some in (following, []) if following else ([],):

@@ -111,7 +111,7 @@ class Replay:
             self.doubts.append(op)
             reordered.note_doubt(op)
             kept = now.spans[-1].kept
-            kept.update({key: keyspace.copy(key) for key in op.keys - kept.keys()})
+            kept.update({key: keyspace.copy(key) for key in op.keys if key not in kept})
             keyspace.forget(op.keys)
             now.spans[-1].done.append(op)
             self._left(now.spans)

@@ -17,9 +17,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.application.checking.effects import effective
+from harness.application.checking.effects import KeyLoss, Lost, effective, visible
 from harness.application.checking.execution import executed
-from harness.application.checking.failovers import Lost
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.pipelines import decide
@@ -399,7 +398,9 @@ class _Piece:
         gone, left, known, _ = self._loss
         shown = {each.write.call: each.shown for each in self._found.lost[known:]}
         self._found.lost[known:] = [
-            Lost(op, shown.get(op.call, at)) for op in self._effective(gone.lost)
+            Lost(op, reader, losses)
+            for op, all_losses in self._effective(gone.lost)
+            if (losses := visible(all_losses, reader := shown.get(op.call, at)))
         ]
         if len(self._found.lost) == known:  # what others had seen is gone, though nobody had heard
             self._found.wrong.append(at)
@@ -407,13 +408,12 @@ class _Piece:
         stayed = set(map(id, gone.stayed))
         self._operations = [op for op in left if id(op) not in stayed]
 
-    def _effective(self, lost: Sequence[Done]) -> list[Done]:
+    def _effective(self, lost: Sequence[Done]) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
         """Return the acknowledged writes, given in order, that still had an effect in the end."""
         assert self._loss is not None
         keyspace = self._model.keyspace()
         self._model.load(keyspace, self._loss.gone.state, ())
-        found = effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
-        return [op for op, _ in found]
+        return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
 
     def _left_out(self, at: Done) -> bool:
         """Explain a reply by a single write that was acknowledged, and never happened."""

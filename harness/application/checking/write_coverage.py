@@ -14,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from harness.application.checking.effects import overwrites
 from harness.application.checking.formatting import command_name, is_error, key_text
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
@@ -52,7 +53,6 @@ class TrackingReplay(Replay):
         self.unknown_at: dict[bytes, dict[int, str]] = {}
         self._model, self._keyspace = model, keyspace
         self._existing = set(keyspace.unknown)
-        self._absent = model.keyspace().copy(b"")
 
     def _replayed(self, op: Done) -> None:
         unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._now
@@ -70,12 +70,17 @@ class TrackingReplay(Replay):
                 self.unknown_at.setdefault(key, {}).update(
                     (call, reason)
                     for call, each in now.open[key].items()
-                    if (each is op or call in now.early) and not _overwrites(self._model, each, key)
+                    if (each is op or call in now.early) and not overwrites(self._model, each, key)
                 )
+
+    @property
+    def skipped(self) -> set[str]:
+        """The commands of which the model did not compare some reply."""
+        return self._keyspace.skipped
 
     def listing_covers(self, key: bytes) -> bool:
         """Return whether a final KEYS would have contradicted a key that was not read itself."""
-        return not self._model.clustered or self._keyspace.copy(key) == self._absent
+        return not self._model.clustered or not self._keyspace.lifetime(key)
 
     def _reason(self, op: Done, key: bytes) -> str | None:
         """Return why a key is unknown; None if only this replay gave up on it, since the search
@@ -97,13 +102,13 @@ class WriteCoverage:
     Attributes:
         written_keys: The number of keys with acknowledged writes.
         unchecked_keys: The number of keys with unchecked writes, by reason.
-        unchecked_replies: The number of reads of unknown keys, by command.
+        unchecked_replies: The commands of which some reply was not compared with the model's.
     """
 
     def __init__(self, model: ServerModel, windows: Sequence[RiskWindow]) -> None:
         self.written_keys = 0
         self.unchecked_keys = Counter[str]()
-        self.unchecked_replies = Counter[str]()
+        self.unchecked_replies: set[str] = set()
         self._model, self._windows = model, windows
         self._last_risk = max((window.visible_at for window in windows), default=0)
         self._visible_at: dict[Hashable, int | None] = {}  # of every write; None if not at risk
@@ -153,6 +158,7 @@ class WriteCoverage:
                 self._unchecked[writes[op]][2].append(key)
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
+        self.unchecked_replies |= replay.skipped
         self.unchecked_replies.update(
             command_name(op.pair) for op in answered if op.call in calls and op.is_read
         )
@@ -191,7 +197,7 @@ class WriteCoverage:
                 continue
             if read_at < (self._loss_visible_at(op) or 0) or (cause and _may_only_set_ttl(op)):
                 yield op, cause or NO_FINAL_READ
-            if _overwrites(self._model, op, key):
+            if overwrites(self._model, op, key):
                 return
 
 
@@ -239,16 +245,6 @@ def _may_only_set_ttl(op: Done) -> bool:
     """Return whether a read of the value alone could miss the loss of a write."""
     name = command_name(op.pair)
     return op.f != "write" or "EXPIRE" in name or name.endswith(("PERSIST", "GETEX"))
-
-
-def _overwrites(model: ServerModel, op: Done, key: bytes) -> bool:
-    """Return whether an operation replaces a key regardless of its value."""
-    words, reply, *times = op.value
-    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
-        return False
-    keyspace = model.keyspace(op.keys)
-    keyspace.execute(op.f, (words, None, *times), False)
-    return key not in keyspace.unknown
 
 
 def _reads_value(model: ServerModel, read: Done, key: bytes) -> bool:

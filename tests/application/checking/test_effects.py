@@ -12,6 +12,10 @@ from hypothesis import strategies as st
 from harness.application.checking.checks import Judgement
 from harness.application.checking.failovers import Failovers
 from harness.application.checking.operations import by_database
+from harness.history import events
+from harness.history.events import Primaries
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.model_recorded import RecordedCommands
@@ -125,3 +129,53 @@ def test_what_has_expired_since_is_not_lost(
     before.run(len(kept), lambda rng, i: kept[i])
     named = lost_by((None, [*kept, *lost]), (before.state, [["GET", "a"]]))
     assert named == sorted(lost[i] for i in told)
+
+
+def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:
+    """Check commands given as (time in ms, node, command, reply), of which n2 is the primary from
+    1 s on. Return when each lost write was sent, and when the operation that shows the loss was."""
+    history = History()
+    for process, (ms, node, command, reply) in enumerate(sent):
+        words = command.split()
+        f = "read" if words[0] in ("GET", "TYPE") else "write"
+        asked, done = ["g", [words, None, ms, None]], ["g", [words, reply, ms, ms + 1]]
+        history.append(Op(len(history), ms * MS, "invoke", process, f, asked))
+        history.append(Op(len(history), (ms + 1) * MS, "ok", process, f, done, node=node))
+    changes = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
+    history += events.operations(changes, None, len(history), 60_000 * MS)
+    found = Judgement(RecordedCommands()).of(Recorded(history)).found
+    assert not found.wrong
+    return sorted((each.write.value[2], each.shown.value[2]) for each in found.lost)
+
+
+@pytest.mark.parametrize(
+    ("sent", "expected"),
+    [
+        # The new primary has an older value, which has expired too.
+        ([(100, "n1", "SET a 0 PX 3000", "OK"), (2000, "n1", "SET a 1 PX 3000", "OK"),
+          (9000, "n2", "GET a", None)], []),
+        ([(100, "n1", "SET a 0 PX 3000", "OK"), (2000, "n1", "DEL a", 1),
+          (9000, "n2", "GET a", None)], []),
+        # The new primary was read before the stale primary acknowledged the write.
+        ([(1500, "n2", "GET a", None), (2000, "n1", "SET a 1 PX 3000", "OK"),
+          (9000, "n2", "GET a", None)], []),
+        ([(1500, "n2", "SET a 0", "OK"), (2000, "n1", "SET a 1", "OK"),
+          (8000, "n2", "TYPE a", "string"), (9000, "n2", "GET a", "0")], [(2000, 9000)]),
+        # The first value had expired when the same value was written again.
+        ([(2000, "n1", "SET a 1 PX 3000", "OK"), (8000, "n1", "SET a 1 PX 3000", "OK"),
+          (9000, "n2", "GET a", None)], [(8000, 9000)]),
+        ([(2000, "n1", "SET a 1 PX 3000", "OK"), (7000, "n1", "GET a", None),
+          (8000, "n1", "SET a 1 PX 3000", "OK"), (9000, "n2", "GET a", None)], [(8000, 9000)]),
+        # The write would have removed a key that is still there.
+        ([(100, "n1", "SET a 0", "OK"), (2000, "n1", "PEXPIRE a 3000", 1),
+          (7000, "n1", "GET a", None), (9000, "n2", "GET a", "0")], [(2000, 9000)]),
+    ],
+)  # fmt: skip
+def test_a_write_is_lost_only_if_its_key_differs_at_a_later_read(sent: Any, expected: Any) -> None:
+    other = [
+        (1100, "n2", "GET b", None),
+        (1200, "n1", "SET b 1", "OK"),
+        (20_000, "n2", "GET b", None),
+    ]
+    found = lost_in_split_brain(*sorted([(0, "n1", "SET c 1", "OK"), *other, *sent]))
+    assert found == [(1200, 20_000), *expected]

@@ -18,7 +18,7 @@ from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from targets.engine.model_recorded import RecordedCommands
 from targets.engine.state import State
-from tests.application.checking.test_checks import unique
+from tests.application.checking.test_checks import sent, unique
 from tests.support.exploration import amount
 from tests.support.served import Served
 
@@ -292,3 +292,9 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
         (State(sharded=True), [read]),
     )  # fmt: skip
     assert lost == [["DEL", "q"], push]
+
+
+def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
+    monkeypatch.delattr(Failovers, "explain")
+    recorded = sent((["INCR", "a"], 1), (["INCR", "a"], 3))
+    assert len(Judgement(RecordedCommands()).of(recorded).found.wrong) == 1

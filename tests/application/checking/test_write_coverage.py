@@ -23,7 +23,7 @@ from tests.support.exploration import seeds
 FAILOVER_MS = 10_000
 FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
 NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
-READS = {"GET", "TYPE", "LRANGE", "LLEN", "KEYS"}
+READS = {"GET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER"}
 Sent = tuple[int, str, Any]  # a time in ms, a command, and its reply; ... if it has none
 # Enough checked writes for a verdict.
 FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
@@ -156,11 +156,12 @@ def test_a_restart_or_a_slot_migration_puts_all_earlier_writes_at_risk(
 
 def test_what_no_check_covers_is_listed() -> None:
     sent = [*FILLER, (20, "JSON.SET doc $ 1", "OK"), (30, "TYPE doc", "ReJSON-RL")]
+    sent += [(40, "SADD s a b", 2), (50, "SRANDMEMBER s", "a")]
     seen = TrafficSeen(empty=True, asked={"PUBLISH": 2, "PING": 1})
     verdict = checked(sent, (0, seen))["judged-keys"]
     assert verdict.valid is True
     assert verdict.why.endswith(
-        "not checked: the delivery of pub/sub messages; replies to TYPE (1)"
+        "not checked: the delivery of pub/sub messages; some replies to SRANDMEMBER and TYPE"
     )
 
 
