@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import random
 import re
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -15,7 +17,7 @@ from harness.history import NEMESIS, History, Op
 from harness.history.events import NodeRole, Primaries, RolesSeen, operations
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
-from harness.report.axis import Axis, axis
+from harness.report.axis import Axis, Lag, Lane, Period, axis
 from harness.report.data import document
 from harness.report.page import render
 from harness.spec import Spec
@@ -64,20 +66,20 @@ def results(history: History, lost: list[int]) -> Results:
     return Results(valid=True, why="", expect="valid", claims=claims)
 
 
-def written(history: History, folder: Path, lost: list[int]) -> Path:
+def written(
+    history: History, folder: Path, lost: list[int], lanes: list[Lane] | None = None
+) -> Path:
     record = RunRecord(
         spec=Spec(), command="", target=TargetInfo(target="redis", version="7"),
         environment=EnvironmentInfo(environment="local"), nodes=["n1", "n2"],
     )  # fmt: skip
     path = folder / "report.html"
-    path.write_text(
-        render(
-            document(
-                record, results(history, lost), Recorded(history), lambda op: [str(op.value[0])]
-            ),
-            folder,
-        )
+    shown = document(
+        record, results(history, lost), Recorded(history), lambda op: [str(op.value[0])]
     )
+    if lanes is not None:
+        shown.axis.lanes = lanes
+    path.write_text(render(shown, folder))
     return path
 
 
@@ -391,3 +393,28 @@ def test_a_still_picture_is_for_paper_and_for_readers_without_scripts(
 def picture_words(run: Path) -> list[str]:
     svg = run.read_text().partition('<svg class="still"')[2].partition("</svg>")[0]
     return re.findall(r"<text[^>]*>([^<]*)<", svg)
+
+
+def random_lane(rng: random.Random, name: str) -> Lane:
+    """Return a lane of a run of 6 s with overlapping periods and a replica's lag."""
+    periods = []
+    for begin in sorted(rng.randrange(5_000_000) for _ in range(rng.randint(1, 4))):
+        end = begin + rng.choice([10_000, 200_000, 1_000_000])
+        labels = ["reports primary", "n1"]
+        periods.append(Period(begin=begin, end=end, kind="fault", sentence="", labels=labels))
+    peak = rng.randrange(5_000_000)
+    lag = Lag(unit="bytes", times=[peak, peak + 50_000], behind=[1000, 0])
+    return Lane(name=name, periods=periods, lag=lag)
+
+
+def test_labels_of_a_lane_never_overlap(page: Page, tmp_path: Path) -> None:
+    rng = random.Random(1)
+    opened(page, written(made(600), tmp_path, [], [random_lane(rng, f"n{i}") for i in range(60)]))
+    boxes = page.run("""
+        return [...document.querySelectorAll(".axis-plot text")]
+          .filter(each => /primary$|behind$|^n1$/.test(each.textContent))
+          .map(each => [each.getAttribute("y"), each.getBBox().x, each.getBBox().width]);
+    """)
+    assert len(boxes) > 100
+    for (y, x, width), (next_y, next_x, _) in pairwise(sorted(boxes)):
+        assert y != next_y or x + width <= next_x

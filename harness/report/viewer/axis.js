@@ -297,8 +297,15 @@ class TimeAxis {
       if (!row.lane) return [];
       const lost = row.lane.periods[0]?.kind === "lost";
       const moments = lost ? [drawnMoments(scale, band, this.lost.times)] : [];
-      const lag = row.lane.lag ? drawnLag(scale, band, row.lane.lag, row.lane.periods, most) : [];
-      return [...moments, ...drawnLane(scale, band, row.lane), ...lag];
+      /** @type {[number, number][]} */
+      const taken = [];
+      const bars = drawnLane(scale, band, row.lane, taken);
+      const { lag, periods } = row.lane;
+      return [
+        ...moments,
+        ...bars,
+        ...(lag ? drawnLag(scale, band, lag, periods, most, taken) : []),
+      ];
     });
     this.picture.setAttribute("height", String(bottom + 4));
     this.picture.replaceChildren(

@@ -182,16 +182,31 @@ function barsOf(scale, periods) {
 }
 
 /**
+ * Reserves room for a label that starts at `x`, unless it would overlap another label of its lane.
+ * @param {[number, number][]} taken the pixels of the lane's labels, from left to right edge
+ * @param {number} x
+ * @param {string} label
+ */
+function reserveLabel(taken, x, label) {
+  const end = x + label.length * LETTER + 8;
+  if (taken.some(([from, to]) => from < end && to > x)) return false;
+  taken.push([x, end]);
+  return true;
+}
+
+/**
  * @param {Scale} scale
  * @param {Band} band
  * @param {data.Lane} lane
+ * @param {[number, number][]} taken see `reserveLabel`
  */
-function drawnLane(scale, { top, high }, lane) {
+function drawnLane(scale, { top, high }, lane, taken) {
   const { left, right } = scale;
   const middle = top + high / 2;
   const found = [
     sketch("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
   ];
+  const texts = []; // after all bars, so that no bar covers a label
   const bars = barsOf(scale, lane.periods);
   for (const [i, { x, width, kind, labels }] of bars.entries()) {
     found.push(sketch("rect", { class: `axis-${kind}`, x, y: top + 1, width, height: high - 2 }));
@@ -201,14 +216,15 @@ function drawnLane(scale, { top, high }, lane) {
     const inside = labels.find((label) => label.length * LETTER + 8 < width);
     const beside = labels.find((label) => label.length * LETTER + 8 < free);
     const place = { x: inside ? x + 5 : x + width + 4, y: middle + 4 };
-    if (inside || beside)
-      found.push(sketch("text", { class: "axis-label", ...place }, inside ?? beside ?? ""));
+    const label = inside ?? beside;
+    if (label && reserveLabel(taken, place.x - 4, label))
+      texts.push(sketch("text", { class: "axis-label", ...place }, label));
   }
   if (!lane.periods.length && lane.nothing)
     found.push(
       sketch("text", { class: "axis-nothing", x: left + 5, y: top + high / 2 + 4 }, lane.nothing),
     );
-  return found;
+  return [...found, ...texts];
 }
 
 /**
@@ -219,8 +235,9 @@ function drawnLane(scale, { top, high }, lane) {
  * @param {data.Lag} lag
  * @param {data.Period[]} periods of the same lane
  * @param {number} most
+ * @param {[number, number][]} taken see `reserveLabel`
  */
-function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most) {
+function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most, taken) {
   let path = "";
   let [worst, begin, stop] = [0, 0, 0];
   times.forEach((time, i) => {
@@ -238,8 +255,10 @@ function drawnLag(scale, { top, high }, { unit, times, behind }, periods, most) 
   const free = (from, to) =>
     from >= scale.left &&
     to <= scale.right &&
-    !periods.some((its) => pixelOf(scale, its.begin) < to && pixelOf(scale, its.end) > from);
-  const x = free(begin - long, begin) ? begin - long + 4 : free(stop, stop + long) ? stop + 4 : 0;
+    !periods.some((its) => pixelOf(scale, its.begin) < to && pixelOf(scale, its.end) > from) &&
+    reserveLabel(taken, from, text);
+  // Lag grows up to its peak, so the room after the peak is tried first.
+  const x = free(stop, stop + long) ? stop + 4 : free(begin - long, begin) ? begin - long + 4 : 0;
   const place = { class: "axis-name", x, y: top + high / 2 + 4 };
   return [
     sketch("path", { class: "axis-lag", d: path }),
