@@ -1,7 +1,8 @@
 """Readable titles of checks, for the terminal and the reports.
 
-A title names the property that a check tests, or the quantity that it measures, so it reads
-correctly beside any verdict. Files, JSON, JUnit and baselines use the ids, which never change.
+A title states the property that a check tests, or names the quantity that it measures. Beside an
+unknown result or a measurement, a statement would read as a finding, so a neutral topic replaces
+it. Files, JSON, JUnit and baselines use the ids, which never change.
 """
 
 from __future__ import annotations
@@ -67,9 +68,56 @@ TITLES: Final[Mapping[str, str]] = {
     "waited": "Writes confirmed by WAIT are retained",
 }
 
+# For each title above that is a statement: the subject of the check, which asserts nothing.
+TOPICS: Final[Mapping[str, str]] = {
+    "aborts": "Causes of transaction aborts",
+    "acknowledged": "Linearizability of acknowledged writes",
+    "converged": "Convergence of reads at all nodes",
+    "counter": "Counter values",
+    "deliveries": "Owners of pending stream entries",
+    "dialogues": "Multi-connection scenarios",
+    "exclusive": "Mutual exclusion of locks",
+    "fencing": "Order of fencing tokens",
+    "kept": "Retention of popped elements",
+    "linearizable": "Linearizability",
+    "messages": "Delivery of Pub/Sub messages",
+    "node-values": "Values that each node returned",
+    "queue": "Delivery of queue elements",
+    "replica-prefixes": "Monotonic reads at each node",
+    "served": "Order in which blocked clients are served",
+    "set": "Retention of set elements",
+    "transfers": "Balances and transfers",
+    "true-time": "Expiry under clock faults",
+    "ttl": "Expiry of keys",
+    "unlike-the-model": "Replies compared with the command model",
+    "driver": "Repeated effects of driver calls",
+    "fresh-cache": "Staleness of client-side caches",
+    "judged-keys": "Share of keys that could be checked",
+    "kept-writes": "Retention of acknowledged writes",
+    "replica-values": "Values that replicas returned",
+    "consumers": "Stream consumers on replicas",
+    "copies": "Convergence of replicas",
+    "coverage": "Test coverage",
+    "crashes": "Process crashes",
+    "damage": "Data corruption",
+    "demoted": "Primary operations served by replicas",
+    "invariants": "Internal invariants",
+    "log-audit": "Audit of the transaction log",
+    "one-primary": "Split brain",
+    "promised": "Scope of the target's guarantees",
+    "recovers": "Recovery after faults",
+    "replies": "Form of replies",
+    "routes": "Topology that nodes report",
+    "slots": "Slot ownership",
+    "waited": "Retention of writes confirmed by WAIT",
+}
 
-def title(check_id: str) -> str:
-    """Return the title of a check. A plug-in's check, or a model of `harness check`, is titled by
-    its id: `no-double-spend` becomes `No double spend`."""
+
+def title(check_id: str, decided: bool = True) -> str:
+    """Return the title of a check. `decided`: the check passed or failed, and was neither unknown
+    nor only measured. A plug-in's check, or a model of `harness check`, is titled by its id:
+    `no-double-spend` becomes `No double spend`."""
+    if not decided and check_id in TOPICS:
+        return TOPICS[check_id]
     words = check_id.replace("-", " ").replace("_", " ").strip()
     return TITLES.get(check_id) or words[:1].upper() + words[1:] or check_id

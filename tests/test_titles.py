@@ -5,7 +5,7 @@ from pathlib import Path
 
 import harness
 from harness.checkers.claims.promises import CLAIM
-from harness.titles import TITLES, title
+from harness.titles import TITLES, TOPICS, title
 
 SOURCES = Path(harness.__file__).parent
 
@@ -41,3 +41,12 @@ def test_a_check_of_a_plug_in_is_titled_by_its_id():
     assert title("no-double_spend") == "No double spend"
     assert title("TTL-bounds") == "TTL bounds"
     assert title("-") == "-"
+
+
+def test_an_unknown_or_measured_check_has_a_title_that_asserts_nothing():
+    assert title("copies", decided=False) == "Convergence of replicas"
+    assert TOPICS.keys() <= TITLES.keys()
+    neutral = [title(each, decided=False) for each in TITLES]
+    assert len(set(neutral)) == len(neutral)
+    verbs = {"is", "are", "no", "match", "matches", "hold", "converge", "only", "never"}
+    assert [each for each in neutral if verbs & {*each.lower().split()[:3]}] == []

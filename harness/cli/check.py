@@ -29,6 +29,8 @@ from harness.formats.folders import histories, is_run
 from harness.history.operations import History
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.inputs.files import create_folder_of
 from harness.results import find_run
 from harness.verdicts import UNKNOWN, worst_code
 
@@ -196,7 +198,8 @@ def command(
             found, how = [first], dataclasses.replace(how, merge=others)
     if report is not None and how is None and len(found) > 1:
         raise UsageError(
-            "without --model, --report accepts only one run: each run has its own report"
+            "without --model, --report accepts only one run, because each run has its own report; "
+            "check the runs one at a time, or remove --report"
         )
     if form == "csv":
         print_csv(None)
@@ -228,6 +231,7 @@ def command(
     if junit is not None:
         from harness.report.junit import Suite, write_junit
 
+        create_folder_of("--junit", junit)
         write_junit(junit, [Suite(name=row.file, results=row.results) for row in judging.rows])
     return worst_code([row.exit_code for row in judging.rows])
 
@@ -321,7 +325,7 @@ class _Judging:
         assert subject is not None
         if self._several and not subject.ours and found.operations and subject.form.source:
             self.processes += filter(None, [subject.processes])
-        others = how.merge if len(how.merge) < 2 else [f"{len(how.merge)} other files"]
+        others = how.merge if len(how.merge) < 2 else [f"{counted(len(how.merge), 'other file')}"]
         name = " + ".join(map(str, (path, *others)))
         if self._report is not None:
             try:

@@ -112,8 +112,9 @@ def cli() -> None:
     """Test the consistency guarantees of Redis-like databases under faults.
 
     Exit codes: 0 valid (no violation found), 1 invalid (a violation was found), 2 unknown (the run
-    was inconclusive), 130 interrupted, 253 the database could not be started or reached, 254 usage
-    error, 255 the harness itself failed.
+    was inconclusive), 130 interrupted, 253 the database could not be reached or did not become
+    ready, 254 usage error (including a server that exits at startup, usually because it rejects an
+    option), 255 the harness itself failed.
     """
     if os.environ.get("NO_COLOR"):  # https://no-color.org
         click.get_current_context().color = False

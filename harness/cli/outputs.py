@@ -24,6 +24,7 @@ from harness.history.record import Results, RunRecord
 from harness.history.sentences import counted, listed
 from harness.history.wording import named
 from harness.inputs import code as users_code
+from harness.inputs.files import create_folder_of
 from harness.judging.gate import Gate, Outcome, read_baseline
 from harness.printing import COLOUR, command_line, echo, echo_json, shown
 from harness.report.junit import Suite, write_junit
@@ -53,7 +54,7 @@ OPTIONS = [
         "--junit",
         type=click.Path(path_type=Path),
         default=None,
-        help="Write the results as JUnit XML, with one test case per check.",
+        help="Write the results as JUnit XML. Each check is a test case.",
     ),
     click.option(
         "--summary",
@@ -112,9 +113,9 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def _refuse_unwritable(option: str, path: Path) -> None:
-    """Raise `UsageError` now for a file that could not be written after hours."""
-    if not path.absolute().parent.is_dir():
-        raise UsageError(f"{option}: no such folder: {path.parent}")
+    """Create the file's folder, and raise `UsageError` now if the file could not be written after
+    hours."""
+    create_folder_of(option, path)
     if path.is_dir():
         raise UsageError(f"{option} {path}: expected a file, but this is a folder")
     replaced = option == "--junit" and is_replaceable(path)

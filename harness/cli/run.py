@@ -58,7 +58,7 @@ from harness.verdicts import FAILED, worst_code
 
 GROUPS = {
     "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
-    "--seed",
+    "--binary --seed --junit",
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver",
     "Your application": "--for --application-variable --keep-values",
@@ -161,7 +161,7 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     callback=once,
     shell_complete=registered_list("harness.faults", "none", "all"),
     metavar="FAULTS",
-    help="Faults to inject, such as partition,kill. Faults that are listed together overlap in "
+    help="Faults to inject, as in partition,kill. Faults that are listed together overlap in "
     "time. Also accepts `none` and `all`; see `harness list faults`.  [default: none]",
 )
 @ENVIRONMENT

@@ -109,9 +109,13 @@ def _status(check: Verdict) -> str:
     return {"valid": "passed", "invalid": "failed"}.get(WORDS[check.valid], "unknown")
 
 
+def _title(check_id: str, check: Verdict) -> str:
+    return title(check_id, decided=_status(check) in ("passed", "failed"))
+
+
 def _check(check_id: str, check: Verdict) -> list[Line]:
     status = _status(check)
-    heading = Styled(f"{title(check_id)} [{check_id}]", bold=True)
+    heading = Styled(f"{_title(check_id, check)} [{check_id}]", bold=True)
     return paragraph(Styled(status, STATUSES[status]), heading, check.why)
 
 
@@ -146,7 +150,8 @@ def print_checks(checks: Mapping[str, Verdict]) -> None:
     """Print a line for each check, for piped output. `--verbose` appends the titles."""
     for name, check in checks.items():
         mark = WORDS[check.valid] if check.judged else "measured"
-        echo(f"  {mark:8}  {name}: {check.why}", f" [{title(name)}]" if screen.is_verbose() else "")
+        suffix = f" [{_title(name, check)}]" if screen.is_verbose() else ""
+        echo(f"  {mark:8}  {name}: {check.why}", suffix)
 
 
 def print_line(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
@@ -206,13 +211,13 @@ def _random_choices(record: RunRecord) -> list[str]:
     spec = record.spec
     if spec.world is None:
         return []
-    return [f"{spec.node_count} nodes, faults {','.join(record.faults)}"]
+    return [f"{counted(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
 
 
 def _tested(results: Results) -> list[str]:
     from harness.report.scope import lines  # here, because `harness check` does not need it
 
-    return [] if results.tested is None else lines(results.tested)
+    return [] if results.tested is None else lines(results.tested, results)
 
 
 def _lost(results: Results) -> list[str]:

@@ -19,7 +19,7 @@ ENVIRONMENT = click.option(
     default=None,
     shell_complete=registered("harness.environments"),
     metavar="NAME",
-    help="Where the nodes run, such as local, simulated or docker. See `harness list "
+    help="Where to run, such as local or docker. See `harness list "
     "environments`, or pass module:Class.  [default: local; external if --nodes has addresses]",
 )
 FAULT_COMMAND = click.option(
@@ -43,7 +43,7 @@ BINARY = click.option(
     "--binary",
     default=None,
     metavar="PATH",
-    help="Server executable to start, such as another version of redis-server.",
+    help="Server executable to start. Use it to test another version of redis-server, for example.",
 )
 USER = click.option(
     "--user", "username", default=None, metavar="USER", help="ACL user to log in as."

@@ -33,6 +33,15 @@ def extent(results: Results) -> list[str]:
     return [each.sentence for each in kept[:MOST]]
 
 
+def lost_of_acknowledged(results: Results) -> tuple[int, int] | None:
+    """Return the numbers of lost and of all acknowledged writes, if a check counted both."""
+    loss = results.claims.get("loss")
+    for check in (*([] if loss is None else [loss]), *_broken(results).values()):
+        if check.evidence.get("lost") and check.evidence.get("acknowledged"):
+            return check.evidence["lost"], check.evidence["acknowledged"]
+    return None
+
+
 def _broken(results: Results) -> dict[str, Verdict]:
     return {n: each for n, each in results.claims.items() if each.judged and each.valid is False}
 

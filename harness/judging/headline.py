@@ -1,7 +1,8 @@
 """The result of a run, or of one claim, in a sentence that fits into two lines.
 
 It names the anomaly, the key and what had happened to the database in between, from the first of
-all violations. Each is less than `LONGEST` characters long, whatever names and values there are.
+all violations. After data loss, the run's headline adds the size of the loss and the number of
+failovers. Each is less than `LONGEST` characters long, whatever names and values there are.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 from harness.history.wording import named
 from harness.judging.causes import cause
+from harness.judging.extent import lost_of_acknowledged
 from harness.judging.moment import ends, lost
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
@@ -33,20 +35,48 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     """Return results with their violations, a headline for the run, and a headline for each claim
     that does not hold."""
     claims = dict(results.claims)
+    why = results.why
     told: dict[str, str] = {}
     found = violations(results, recorded)
     for violation in found:
         if violation.claim not in told:
             told[violation.claim] = of_violation(violation, recorded)
     for name, headline in told.items():
-        claim = with_diagnoses(claims[name], [each for each in found if each.claim == name])
-        claims[name] = replace(claim, headline=headline)
+        its = [each for each in found if each.claim == name]
+        claim = with_diagnoses(claims[name], its)
+        cited = _citing_worst(claim.why, its)
+        why = why.replace(f"{name}: {claim.why}", f"{name}: {cited}")
+        claims[name] = replace(claim, headline=headline, why=cited)
     for name, claim in claims.items():
         if claim.judged and claim.valid == UNKNOWN:
             claims[name] = replace(claim, headline=_fitting([f"{OPEN}: {claim.why}", OPEN]))
-    headline = _of_run(results, next(iter(told.values()), ""), claims)
+    first = next(iter(told.values()), "")
+    if found and found[0].rank == "lost":
+        first = _with_size_of_loss(first, found[0], results)
+    headline = _of_run(results, first, claims)
     records = [each.record() for each in found]
-    return replace(results, claims=claims, headline=headline, violations=records)
+    return replace(results, claims=claims, why=why, headline=headline, violations=records)
+
+
+def _citing_worst(why: str, found: Sequence[Violation]) -> str:
+    """Return a check's reason with the counterexample that its headline and the report cite. A
+    checker cites the first violation that it found, whereas `found` begins with the worst."""
+    endings = [each.sentence for each in found if each.sentence and why.endswith(each.sentence)]
+    return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
+
+
+def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str:
+    """Append how many writes were lost, if a check counted them. The counterexample's details make
+    way if both do not fit."""
+    counts = lost_of_acknowledged(results)
+    if counts is None:
+        return headline
+    gone, total = counts
+    failovers = len(results.tested.failovers or ()) if results.tested else 0
+    had = f"had {counted(failovers, 'failover')} and " if failovers else ""
+    size = f"The run {had}lost {gone:,} of {counted(total, 'acknowledged write')}"
+    starts = (headline, headline.partition(": ")[0], worst.heading or headline)
+    return next((each for start in starts if len(each := f"{start}. {size}") < LONGEST), headline)
 
 
 def _of_run(results: Results, first: str, claims: dict[str, Verdict]) -> str:
@@ -75,6 +105,8 @@ def _of_valid_run(tested: Scope | None) -> str:
     noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
     clean += f" under {counted(sum(each.effective for each in tested.faults.values()), noun)}"
     names = listed([named(kind, tested) for kind in kinds], KINDS_MAX)
+    if kinds == ["partition"] and tested.faults["partition"].only_clients:
+        return f"{clean} between clients and servers only"
     return clean if names == "partition" else _fitting([f"{clean}: {names}", clean])
 
 

@@ -46,6 +46,7 @@ from harness.history.pauses import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
+from harness.judging.expectation import expectation
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.titles import title
@@ -105,7 +106,9 @@ def judge(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=hits,
         by_settings=by_settings, tested=found,
     )  # fmt: skip
-    return with_headlines(results, recorded)
+    results = with_headlines(results, recorded)
+    results.warnings += expectation(results, record, fenced=recorded.fenced)
+    return results
 
 
 def _by_true_time(own: Mapping[str, Checker], recorded: Recorded) -> dict[str, Checker]:

@@ -124,7 +124,7 @@ def document(
         claims=[_claim_row(name, claim) for name, claim in results.claims.items()],
         explained=told,
         tested=results.tested,
-        tested_lines=lines(results.tested) if results.tested else [],
+        tested_lines=lines(results.tested, results) if results.tested else [],
         table=operations(
             recorded.pairs,
             timed=True,

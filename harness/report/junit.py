@@ -76,7 +76,9 @@ def _suite(suite: Suite, name: str, id: str) -> ET.Element:
     if suite.seconds is not None and "run" not in claims:
         ET.SubElement(made, "testcase", classname=name, name="run", time=f"{suite.seconds:.3f}")
     counts = {"failure": 0, "error": 0, "skipped": 0}
-    output = [f"tested: {line}" for line in (lines(results.tested) if results.tested else ())]
+    output = [
+        f"tested: {line}" for line in (lines(results.tested, results) if results.tested else ())
+    ]
     output += [f"warning: {warning}" for warning in results.warnings]
     for claim, verdict in claims.items():
         case = ET.SubElement(made, "testcase", classname=name, name=claim, time="0.000")

@@ -5,19 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from harness.history.record import Scope
+from harness.history.record import Results, Scope
 from harness.history.sentences import counted, listed, were
 
 LINKS: Final = {"nodes": "node-to-node", "clients": "client", "bus": "cluster bus"}
 NAMED: Final = 5  # commands that a line names
 
 
-def lines(tested: Scope) -> list[str]:
-    """Return a line or two."""
+def lines(tested: Scope, results: Results | None = None) -> list[str]:
+    """Return a line or two. With `results`, they also say if no loss was found."""
     operations = ", ".join(f"{count:,} {f}" for f, count in tested.operations.items())
     succeeded = f"successful operations: {operations}" if operations else "no operation succeeded"
     first = [succeeded, *_effects(tested.effects), *_nodes(tested)]
-    second = [*_links(tested.links), *_failovers(tested)]
+    second = [
+        *_links(tested.links),
+        *_failovers(tested, results is not None and _found_no_loss(results)),
+    ]
     return ["; ".join(part) for part in (first, second) if part]
 
 
@@ -53,11 +56,20 @@ def _links(links: Mapping[str, int] | None) -> Iterator[str]:
         yield f"faults blocked traffic on {listed(told)}"
 
 
-def _failovers(tested: Scope) -> Iterator[str]:
+def _found_no_loss(results: Results) -> bool:
+    """A valid run can still lose writes: within --max-loss, or where loss is only measured."""
+    return results.valid is True and all(
+        check.valid is not False and "losses" not in check.evidence
+        for check in results.claims.values()
+    )
+
+
+def _failovers(tested: Scope, no_loss: bool) -> Iterator[str]:
     if tested.failovers:
         count, at_risk = len(tested.failovers), sum(f.at_risk for f in tested.failovers)
         writes = counted(at_risk, "acknowledged write")
         exposed = f"at least {writes}" if at_risk else "no known acknowledged write"
-        yield f"{counted(count, 'failover')} put {exposed} at risk of loss"
+        outcome = ", and no loss was found" if at_risk and no_loss else ""
+        yield f"{counted(count, 'failover')} put {exposed} at risk of loss{outcome}"
     elif tested.failovers is not None and tested.faults:
         yield "no failover occurred"

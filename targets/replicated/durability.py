@@ -21,7 +21,10 @@ def weakness(settings: Mapping[str, str]) -> str | None:
                 "with snapshots only (appendonly no), so a killed node loses all writes since "
                 "its last snapshot"
             )
-        return 'without persistence (save "", appendonly no), so a killed node restarts empty'
+        return (
+            'without persistence (save "", appendonly no): nothing is saved to disk, so a killed '
+            "node restarts empty"
+        )
     if settings["appendfsync"] == "everysec":
         return (
             "with appendfsync everysec, which acknowledges writes before saving them when the "

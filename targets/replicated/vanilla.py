@@ -257,7 +257,8 @@ class Vanilla(OperatorFailover):
         why = weakness({"appendfsync": "everysec", **SHORT_RUNS, **given})
         if why is None:
             return None
-        return Suggestion(f"{self.name} runs {why}; pass {{options}} to test durability", DURABLE)
+        text = f"the harness starts the servers {why}; pass {{options}} to test durability"
+        return Suggestion(text, DURABLE)
 
     def describe(self) -> TargetInfo:
         return TargetInfo(

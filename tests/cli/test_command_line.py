@@ -118,7 +118,7 @@ def test_an_invalid_run_exits_1_and_reports_the_lost_writes(
     code, out, err = harness("run", "--nodes", "1", "--workload", "set", "--plan", "plan.json",
                              "--time-limit", "2", "--rate", "200", "--seed", "3")  # fmt: skip
     assert code == 1, out + err
-    assert err.startswith("redis runs without persistence")
+    assert err.startswith("the harness starts the servers without persistence")
     assert out.startswith("invalid  redis set")
     results = json.loads((newest(nothing_left) / "results.json").read_text())
     assert results["tested"]["faults"]["kill"]["effective"] == 1
@@ -148,10 +148,10 @@ def test_the_worst_file_decides_the_exit_code(tmp_path: Path, harness: Harness) 
 def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harness) -> None:
     code, out, err = harness("demo")
     assert (code, err) == (0, "")
-    assert "client B at n1  GET A          -> 2  (not replicated yet)" in out
-    assert "client B at n2  GET A          -> 1  (the 2 is lost)" in out
-    assert "GET A             blocked  (waits for A's write)" in out
-    assert "GET A          -> disconnected" in out
+    assert "client B at n1  GET x          -> 2  (not replicated yet)" in out
+    assert "client B at n2  GET x          -> 1  (the 2 is lost)" in out
+    assert "GET x             blocked  (waits for A's write)" in out
+    assert "GET x          -> disconnected" in out
     assert "LRANGE L 0 -1  -> [1]  (stale)" in out
     assert "LRANGE L 0 -1  -> [1, 2]  (converged)" in out
     assert out.endswith("page    results/demo.html\n")
@@ -226,7 +226,7 @@ BAD = {
     "run --tls-ca c.pem --driver redis-py": "--tls-ca applies only to servers that are",
     "run --driver redis-py --workload register": "choose from: set, queue, counter, lock",
     "run --application ls --workload register": "remove --workload",
-    "run --junit no/such/folder/j.xml": "--junit: no such folder: no/such/folder",
+    "run --junit torn.jsonl/j.xml": "--junit: cannot create the folder torn.jsonl",
     "check pairs.jsonl --model register": "every value is a pair",
     "run --option appendonly": "--option appendonly: expected NAME=VALUE, such as appendonly=yes",
     "run --option save='": "--option save=': No closing quotation",

@@ -275,7 +275,7 @@ def test_runs_are_repeated_until_one_is_invalid(capsys: pytest.CaptureFixture[st
         (["--baseline", "none.toml"], "--baseline: cannot read none.toml: No such file"),
         (["--baseline", "bad.toml"], "--baseline bad.toml: Object contains unknown field `clam`"),
         (["--require-fault", "kill"], "--require-fault kill: expected FAULT=N"),
-        (["--summary", "no/s.md"], "--summary: no such folder: no"),
+        (["--summary", "bad.toml/s.md"], "--summary: cannot create the folder bad.toml"),
     ],
 )
 def test_wrong_options_are_one_line(
@@ -286,3 +286,9 @@ def test_wrong_options_are_one_line(
     err = capsys.readouterr().err
     assert message in err
     assert err.count("\n") == 1
+
+
+def test_the_folders_of_output_files_are_created(folder: Path) -> None:
+    assert run_command(["run", *VALID, "--junit", "a/b/j.xml", "--summary", "c/s.md"]) == 0
+    assert run_command(["check", "results/latest", "--junit", "d/j.xml"]) == 0
+    assert all((folder / each).is_file() for each in ("a/b/j.xml", "c/s.md", "d/j.xml"))

@@ -153,7 +153,10 @@ def test_verbose_shows_every_check_and_no_color_removes_colours(
     assert f"{text.ERASE}checking 1 of " in stream.getvalue()
     lines = lines_of(stream.getvalue())
     assert closing(lines).startswith("invalid ")
-    assert all(f"{title(name)} [{name}]" in words(lines) for name in invalid.read_results().claims)
+    for name, check in invalid.read_results().claims.items():
+        decided = check.judged and check.valid != "unknown"
+        assert f"{title(name, decided)} [{name}]" in words(lines)
+    assert "measured Data corruption [damage]" in words(lines)
 
 
 def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:

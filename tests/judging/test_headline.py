@@ -122,7 +122,7 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
         ({"kill": Acted(injected=2)}, "; no fault had an effect"),
         ({"kill": two}, " under 2 injected faults: kill"),
         ({"partition": two}, " under 2 network partitions"),
-        ({"partition": weaker}, " under 1 network partition: partition (clients only)"),
+        ({"partition": weaker}, " under 1 network partition between clients and servers only"),
         ({"kill": two, "partition-one": two}, " under 4 injected faults: kill and partition-one"),
     ):
         tested = Scope(operations={"read": 14_000, "write": 587}, nodes=Looked(), faults=faults)

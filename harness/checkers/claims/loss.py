@@ -14,6 +14,7 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.violations import TYPES
 
 RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})  # of all nodes they name
@@ -53,7 +54,9 @@ class LossInSeconds:
         kept, keys = self._read_at_the_end(recorded)
         if not keys:
             return Verdict(
-                valid=UNKNOWN, judged=judged, why="the run has no final reads to check against"
+                valid=UNKNOWN,
+                judged=judged,
+                why="the run has no final reads, so data loss could not be measured",
             )
         inserted = {
             p.invoke.index: effects[0]
@@ -64,7 +67,7 @@ class LossInSeconds:
         writes.sort(key=_acknowledged)
         stayed = [inserted[p.invoke.index] in kept for p in writes]
         if all(stayed):
-            why = f"none of {len(writes):,} acknowledged writes is lost"
+            why = f"none of {counted(len(writes), 'acknowledged write')} is lost"
             return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
         findings = Findings(recorded)
         terms = _Terms(recorded, writes, stayed)
@@ -94,8 +97,16 @@ class LossInSeconds:
                 valid = True
             else:
                 valid = UNKNOWN
-                why += "; no other primary wrote afterwards, so the end of the window is unknown"
-        evidence = {"losses": msgspec.to_builtins(losses), **findings.evidence()}
+                why += (
+                    "; no other primary acknowledged a write afterwards, so the length of the loss "
+                    "window is unknown and cannot be compared with --max-loss"
+                )
+        evidence = {
+            "lost": stayed.count(False),
+            "acknowledged": len(writes),
+            "losses": msgspec.to_builtins(losses),
+            **findings.evidence(),
+        }
         return Verdict(valid=valid, judged=judged, why=why, evidence=evidence)
 
     def _read_at_the_end(self, recorded: Recorded) -> tuple[set[tuple[str, ...]], set[str]]:

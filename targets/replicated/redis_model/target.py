@@ -97,8 +97,8 @@ class RedisModel(OperatorFailover):
         if self._settings.appendonly:
             return None
         return Suggestion(
-            "redis-model runs without persistence (appendonly no), so a killed node restarts "
-            "empty; pass {options} to test durability",
+            "the harness starts the servers without persistence (appendonly no): nothing is saved "
+            "to disk, so a killed node restarts empty; pass {options} to test durability",
             {"appendonly": "yes", "appendfsync": "always"},
         )
 

@@ -1,0 +1,44 @@
+"""Whether the failure of a run follows from the target's design, and how to accept it in CI."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from harness.history.record import Results, RunRecord
+from harness.violations import type_of
+
+
+def expectation(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
+    """Yield a warning that says whether an invalid run was to be expected, if that is known.
+
+    `fenced`: the target guarantees that only its current primary serves operations.
+    """
+    spec = record.spec
+    if results.valid is not False or not results.violations:
+        return
+    if spec.expect == "invalid" or spec.bug is not None or spec.beyond_tolerance:
+        return  # the user asked for this failure
+    worst = results.violations[0]
+    rank = type_of(worst.kind, worst.id).rank
+    if fenced:
+        under = record.asked.under.values() if record.asked else ()
+        if rank == "lost" and under and all(promise.binds for promise in under):
+            yield "this data loss is not expected: it violates the target's guarantee"
+        return
+    # With a write concern or --max-loss, the user has already said which loss is acceptable.
+    if rank != "lost" or spec.write_concern != "none" or spec.max_loss_s is not None:
+        return
+    if "waited" in results.claims and results.claims["waited"].valid is False:
+        return
+    if results.tested is not None and results.tested.failovers:
+        limit = "--max-loss 2s" if "loss" in results.claims else "--workload set --max-loss 2s"
+        tolerate = "" if spec.is_recorded else f"{limit} to tolerate a limited loss, or "
+        yield (
+            "data loss in a failover is expected if replication is asynchronous, as in Redis and "
+            f"Valkey: pass {tolerate}--expect invalid to require a violation"
+        )
+    elif results.by_settings:
+        yield (
+            "data loss in a restart is expected with these persistence settings: pass --expect "
+            "invalid to require a violation"
+        )

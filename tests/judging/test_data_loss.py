@@ -1,0 +1,61 @@
+"""What a run with data loss says: its size, one counterexample, and whether it was expected."""
+
+from pathlib import Path
+
+import pytest
+
+from harness import campaign
+from harness.history.record import Results
+from harness.judging.headline import LONGEST
+from harness.report.scope import lines
+from harness.results import Run
+from harness.running.plan import Plan, PlannedFault
+from harness.spec import Spec
+
+
+def failed_over(folder: Path, **options) -> Results:
+    """Return the results of a run whose primary is replaced while it is partitioned."""
+    spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=1.5,
+                rate=200, seed=1, **options)  # fmt: skip
+    faults = (PlannedFault(at_s=0.3, fault="partition-primary", arguments={}, until_s=1.2),
+              PlannedFault(at_s=0.8, fault="failover", arguments={}, until_s=1.0))  # fmt: skip
+    campaign.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
+    return campaign.judge(Run(folder / "run")).results
+
+
+@pytest.fixture(scope="module")
+def lossy(tmp_path_factory: pytest.TempPathFactory) -> Results:
+    return failed_over(tmp_path_factory.mktemp("lossy"))
+
+
+def test_the_headline_has_the_failover_and_the_size_of_the_loss(lossy: Results) -> None:
+    counts = lossy.claims["set"].evidence
+    size = f"lost {counts['lost']} of {counts['acknowledged']} acknowledged writes"
+    assert lossy.headline.endswith(f". The run had 1 failover and {size}")
+    assert len(lossy.headline) < LONGEST
+
+
+def test_each_check_cites_the_counterexample_of_its_headline(lossy: Results) -> None:
+    worst = {each.claim: each for each in reversed(lossy.violations)}
+    assert "set" in worst
+    for name, violation in worst.items():
+        assert lossy.claims[name].why.endswith(violation.sentence)
+    assert lossy.why == f"set: {lossy.claims['set'].why}"
+
+
+def test_an_expected_loss_names_the_options_that_accept_it(lossy: Results) -> None:
+    (warning,) = (each for each in lossy.warnings if "is expected" in each)
+    assert "--max-loss" in warning
+    assert "--expect invalid" in warning
+
+
+def test_a_tolerated_loss_is_not_called_no_loss(tmp_path: Path) -> None:
+    results = failed_over(tmp_path, max_loss_s=5)
+    assert results.valid is True
+    assert lines(results.tested, results)[-1].endswith("at risk of loss")
+
+
+def test_writes_at_risk_in_a_clean_run_are_said_to_be_retained(lossy: Results) -> None:
+    clean = Results(valid=True, why="", expect="valid", claims={})
+    assert lines(lossy.tested, clean)[-1].endswith("at risk of loss, and no loss was found")
+    assert lines(lossy.tested, lossy)[-1].endswith("at risk of loss")
