@@ -87,7 +87,9 @@ class World(msgspec.Struct, frozen=True, kw_only=True):
             and (self.reads_percent is None or 0 <= self.reads_percent <= 100)
         )
         if not fits:
-            raise UsageError(f"invalid parameters of the simulated world: {self}")
+            raise UsageError(
+                f"the simulator's configuration has a value that is out of range: {self}"
+            )
 
 
 class Spec(msgspec.Struct, kw_only=True, frozen=True):

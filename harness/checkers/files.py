@@ -157,7 +157,9 @@ def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
         return None
     if subject.how.model == "counter" and [*subject.names] == ["add"]:
         # Jepsen's and elle-cli's counter checkers accept such a history, and so did our releases.
-        subject.warnings.append(f"{subject.file}: the counter is never read, so nothing is tested")
+        subject.warnings.append(
+            f"{subject.file}: the history never reads the counter, so its value cannot be checked"
+        )
         return None
     why = "not decided: no read returned a value, so there is nothing to check"
     if reads and not subject.how.nil_is_a_value:

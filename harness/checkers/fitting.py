@@ -261,10 +261,10 @@ def _summary(found: Verdicts, holds: Sequence[str], operations: int) -> Verdict:
         "models": {name: {"valid": its.valid, "why": its.why} for name, its in found.items()},
     }
     open_ = [name for name, its in found.items() if its.valid == UNKNOWN]
-    told = "none of them is known to hold" if open_ else "none of them holds"
+    told = "the history is not known to satisfy any of them" if open_ else "none of them holds"
     if holds:
         verb = "is known to satisfy" if open_ else "satisfies"
-        told = f"the strongest that it {verb}: {', '.join(holds)}"
+        told = f"the strongest that the history {verb}: {', '.join(holds)}"
     why = (
         f"{'1 model applies' if len(found) == 1 else f'{len(found)} models apply'} to this "
         f"history; {told}"

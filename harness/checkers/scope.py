@@ -29,6 +29,7 @@ from harness.history.events import (
 from harness.history.operations import Op, Pair
 from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 BUS: Final = "/bus"  # ends the names of the ends of a link of the cluster bus
 CLIENTS: Final = "clients"
@@ -94,8 +95,8 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
     changes = found.failovers or []
     if spec.max_loss_s is not None and changes and not any(f.at_risk for f in changes):
         yield (
-            "--max-loss was not tested: no acknowledged write was at risk of being lost in any of "
-            f"the {len(changes)} failovers; increase --rate"
+            "--max-loss was not tested: no acknowledged write was at risk of being lost in the "
+            f"run's {counted(len(changes), 'failover')}; increase --rate"
         )
 
 

@@ -126,7 +126,7 @@ def environments() -> Iterator[Finding]:
 
 def _netns() -> str:
     if sys.platform != "linux":
-        raise UsageError("requires Linux: use --env local")
+        raise UsageError("network namespaces require Linux: use --env local")
     if os.geteuid() != 0:
         raise UsageError("creating network namespaces requires root: run the harness as root")
     require("nft", "nsenter", "ip", "tc")

@@ -21,6 +21,7 @@ from harness.formats.own import is_in_run
 from harness.formats.shapes import Shaped, by_key, has_transactions, shaped
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 
 @click.command(
@@ -74,7 +75,10 @@ def command(file: Path, name: str, keys: Path | None, **given: Any) -> int:
             for line in _lines(events, name, keyed):
                 printing.echo_data(line)
         elif not keyed:
-            raise UsageError(f"--keys: the values of {file} are not [key, value] pairs")
+            raise UsageError(
+                f"--keys: {file} cannot be split by key, because its values are not [key, value] "
+                "pairs; remove --keys"
+            )
         else:
             _write_each(keys, by_key(events), name)
     except HistoryError as e:
@@ -98,7 +102,9 @@ def _read(file: Path, options: FieldOptions, *, by_key: bool) -> tuple[History, 
         others -= {id(op) for p in kept for op in (p.invoke, p.done)}
         history = History(op for op in history if op.process == NEMESIS or id(op) not in others)
         left_out = len(recorded.pairs) - len(kept)
-        layout.warnings.append(f"omitted {left_out} operations that were served by replicas")
+        layout.warnings.append(
+            f"omitted {counted(left_out, 'operation')} served by replicas from the export"
+        )
     return history, keyed, layout
 
 

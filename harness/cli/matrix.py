@@ -237,7 +237,7 @@ def _run_all(
         pool.shutdown(wait=False, cancel_futures=True)
         where.interrupt()
         if _has_screen(outputs) and outputs.finished:
-            runs = f"{len(codes)} of {len(cells)} runs finished"
+            runs = f"{len(codes)} of {counted(len(cells), 'run')} finished"
             outputs.close(runs, errors=len(failed), interrupted=True)
         raise Interrupted(
             f"interrupted; to continue, run: harness matrix --resume {shlex.quote(shown(folder))}"

@@ -15,6 +15,7 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from harness.errors import UsageError
+from harness.history.sentences import counted
 from harness.inputs.files import read_toml, to_utf8
 from harness.inputs.search_path import python_command
 from harness.results import Run, write_json
@@ -133,6 +134,8 @@ def unfinished(given: str, results: Path) -> tuple[Path, Progress]:
             "update harness"
         )
     if len(found.runs) != len(found.cells):
-        raise UsageError(f"--resume {folder}: {FILE} has {len(found.runs)} runs for "
-                         f"{len(found.cells)} cells")  # fmt: skip
+        raise UsageError(
+            f"--resume {folder}: {FILE} is damaged: it lists {counted(len(found.runs), 'run')} "
+            f"for {counted(len(found.cells), 'combination')}, but must have one entry for each"
+        )
     return folder.resolve(), found

@@ -168,7 +168,7 @@ class RedisConnection:
             if reply != text:
                 raise WrongReply("PING", reply, repr(text))
         if self._of_primary and replies.role(await self.call("ROLE")) != "primary":
-            raise rx.ResponseError("it is not the primary")
+            raise rx.ResponseError("the node is not the primary")
         if self._readonly:
             with contextlib.suppress(rx.ResponseError):
                 replies.ok("READONLY", await self.call("READONLY"))

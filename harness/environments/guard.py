@@ -43,7 +43,10 @@ def journals() -> Path:
     folder = Path(tempfile.gettempdir()) / f"harness-guards-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.is_symlink() or folder.stat().st_uid != os.getuid():
-        raise PermissionError(f"{folder} is a symbolic link or belongs to another user")
+        raise PermissionError(
+            f"cannot keep cleanup records in {folder}: it is a symbolic link or belongs to another "
+            "user; remove it, or set TMPDIR"
+        )
     return folder
 
 

@@ -71,7 +71,9 @@ def as_root() -> Sequence[str]:
         asked = subprocess.run(["sudo", "-n", "true"], capture_output=True, check=False, timeout=10)
         if asked.returncode == 0:
             return ("sudo", "-n")
-    raise UsageError("this requires root privileges; run as root, or allow sudo without a password")
+    raise UsageError(
+        "this environment requires root privileges; run as root, or allow sudo without a password"
+    )
 
 
 def require(*tools: str) -> None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import reprlib
 from typing import Any, Final, NamedTuple
 
+from harness.history.sentences import counted
+
 READING: Final = frozenset(("r", "read"))
 _STEPS: Final = frozenset(("r", "w", "append", "read", "write"))
 # Operations whose answer has the value that they were given, if it has one value.
@@ -74,7 +76,7 @@ def _is_step(step: Any) -> bool:
 
 def _steps(asked: list[Any], value: list[Any]) -> Answer:
     if len(asked) != len(value):
-        return Answer(value, f"{len(value)} steps instead of {len(asked)}")
+        return Answer(value, f"{counted(len(value), 'step')} instead of {len(asked)}")
     differs = None
     for step, seen in zip(asked, value, strict=True):
         if step == seen:

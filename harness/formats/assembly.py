@@ -14,6 +14,7 @@ from harness.formats.answers import WRITING, answer, completed_by
 from harness.formats.layout import Layout, Parsed
 from harness.history import NEMESIS, History, Op
 from harness.history.operations import OpType
+from harness.history.sentences import counted
 from harness.history.truth import told_apart
 
 LOCKING: Final = ("acquire", "release")
@@ -149,7 +150,8 @@ class Assembly:
         told = self._warnings[:_WARNINGS_MAX]
         if len(self._warnings) > _WARNINGS_MAX:
             told.append(
-                f"{self._path}: {len(self._warnings) - _WARNINGS_MAX} more warnings like these"
+                f"{self._path}: {counted(len(self._warnings) - _WARNINGS_MAX, 'more warning')} "
+                "like these"
             )
         history = numbered(ops, ordered and last > 0)
         layout = Layout(
@@ -196,7 +198,8 @@ class Assembly:
         if found.differs is not None:
             self.warn(
                 line,
-                f"{asked.f} completed with {found.differs}; the value of the completion is used",
+                f"{asked.f} completed with {found.differs}; the checker uses the value of the "
+                "completion, not that of the invocation",
             )
         return found.value
 

@@ -160,9 +160,9 @@ class FieldMap:
                 raise self._missing(role)
         if self.has_events and "transaction" in roles:
             raise HistoryError(
-                f"{self.source.path}: a row cannot be both an event (invocation or completion) and "
-                f"a transaction step; use start and end columns instead of {roles['type'][0]}, or "
-                f"pass --field {roles['transaction'][0]}={IGNORE}"
+                f"{self.source.path}: a file with one row per transaction step cannot also have "
+                "separate rows for invocations and completions; use start and end columns instead "
+                f"of {roles['type'][0]}, or pass --field {roles['transaction'][0]}={IGNORE}"
             )
 
     # --- contents

@@ -112,18 +112,28 @@ def _rows(fields: FieldMap, *, merged: bool) -> list[Row]:
     return [row for row in rows if row.process != NEMESIS]
 
 
-def _check_same_shape(maps: Sequence[FieldMap]) -> None:
-    def shape(fields: FieldMap) -> str:
-        records = "events" if fields.has_events else "operations"
-        records = "steps of transactions" if "transaction" in fields.roles else records
-        keys, times = ("with" if has else "without" for has in (fields.keyed, fields.timed))
-        return f"{records} {keys} keys and {times} start and end times"
+def _layout(fields: FieldMap) -> tuple[str, str, str]:
+    """Describe the three properties in which merged files must agree."""
+    rows = "one row per operation"
+    if "transaction" in fields.roles:
+        rows = "one row per transaction step"
+    elif fields.has_events:
+        rows = "separate rows for invocations and completions"
+    keys = "a key field" if fields.keyed else "no key field"
+    return rows, keys, "start and end times" if fields.timed else "no start and end times"
 
+
+def _check_same_shape(maps: Sequence[FieldMap]) -> None:
     for fields in maps[1:]:
-        if shape(fields) != shape(maps[0]):
+        pairs = zip(_layout(maps[0]), _layout(fields), strict=True)
+        differences = [
+            f"{maps[0].source.path} has {first}, but {fields.source.path} has {other}"
+            for first, other in pairs
+            if first != other
+        ]
+        if differences:
             raise HistoryError(
-                f"--merge: {maps[0].source.path} has {shape(maps[0])}, but {fields.source.path} "
-                f"has {shape(fields)}"
+                f"--merge requires files with the same layout: {'; also, '.join(differences)}"
             )
 
 

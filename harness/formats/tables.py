@@ -16,6 +16,7 @@ from harness.formats import cells, names
 from harness.formats.fields import is_nemesis
 from harness.formats.layout import NO_OPTIONS, FieldOptions, Source
 from harness.formats.text import HEAD, LINE_MAX, read_text
+from harness.history.sentences import counted
 
 _MAX_TITLE_LINES: Final = 10  # above the header
 
@@ -51,7 +52,7 @@ def source_of_text(path: Path, text: str, options: FieldOptions = NO_OPTIONS) ->
                 continue  # concatenated logs repeat their header
             if "".join(texts[len(columns) :]).strip():
                 raise HistoryError(
-                    f"{path}:{line}: the row has {len(texts)} cells, but the header has "
+                    f"{path}:{line}: the row has {counted(len(texts), 'cell')}, but the header has "
                     f"{len(columns)}; put quotes around values that contain {header.delimiter!r}"
                 )
             record = dict(zip(columns, texts, strict=False))

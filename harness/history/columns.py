@@ -172,7 +172,8 @@ def split(op: Op, value: Any) -> tuple[Any, Any]:
     """Return the key and the value of an operation on independent keys; raises ValueError."""
     if not isinstance(value, (list, tuple)) or len(value) != 2:
         raise ValueError(
-            f"operation {op.index} ({op.f}): {reprlib.repr(value)} is not [key, value]"
+            f"operation {op.index} ({op.f}): {reprlib.repr(value)} is not [key, value], but the "
+            "history is checked by key, so every value must be such a pair"
         )
     return value[0], value[1]
 

@@ -16,6 +16,7 @@ from harness.errors import HarnessError, UsageError
 from harness.history.events import Compared, Digests
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
+from harness.history.sentences import counted
 from harness.judging.violations import Violation, violations
 from harness.results import Run
 from harness.running.progress import Notify
@@ -88,10 +89,12 @@ class Trials:
 
     def _run(self, part: Part) -> Ranked | None:
         self.count += 1
-        count = "all" if part.operations is None else len(part.operations)
+        operations = "all operations"
+        if part.operations is not None:
+            operations = counted(len(part.operations), "operation")
         self._say(
-            f"minimizing, attempt {self.count}: {len(part.faults)} faults, "
-            f"{part.spec.concurrency} clients, {count} operations"
+            f"minimizing, attempt {self.count}: {counted(len(part.faults), 'fault')}, "
+            f"{counted(part.spec.concurrency, 'client')}, {operations}"
         )
         folder = Run(self._folder / str(self.count))
         try:

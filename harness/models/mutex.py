@@ -25,7 +25,9 @@ class OwnedLock:
         if f not in ("acquire", "release"):
             raise unknown_operation("lock", f, "acquire and release")
         if value is None:
-            raise ValueError(f"model lock requires an owner as the value of {f}")
+            raise ValueError(
+                f"model lock requires every {f} operation to name the lock's owner as its value"
+            )
         return (None, value) if f == "acquire" else (value, None)
 
 
@@ -51,7 +53,10 @@ class ReentrantLock:
         if f not in ("acquire", "release"):
             raise unknown_operation("reentrant-lock", f, "acquire and release")
         if value is None:
-            raise ValueError(f"model reentrant-lock requires an owner as the value of {f}")
+            raise ValueError(
+                f"model reentrant-lock requires every {f} operation to name the lock's owner as "
+                "its value"
+            )
         owner, holds = state
         if f == "acquire":
             return (value, holds + 1) if owner in (None, value) else INCONSISTENT

@@ -22,6 +22,7 @@ from msgspec import Meta
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
+from harness.history.sentences import counted
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import (
@@ -174,9 +175,9 @@ class Partition:
             if all(_fits(system, kind, grudge, each, chance) for each in assumed):
                 return {"kind": kind, "grudge": grudges.as_json(grudge)}
         raise UsageError(
-            f"--nemesis {self.name}: with {len(system.env.nodes)} nodes, this partition would "
-            "either block no link that is in use, or block more links than the target is "
-            "designed to tolerate"
+            f"--nemesis {self.name}: with {counted(len(system.env.nodes), 'node')}, this partition "
+            "would either block no link that is in use, or block more links than the target is "
+            "designed to tolerate; use more nodes or another fault"
         )
 
     async def inject(self, system: System[Environment, Target], arguments: Arguments) -> Cut:

@@ -19,6 +19,7 @@ from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair
+from harness.history.sentences import counted
 
 STEPS_MAX: Final = 4  # of a transaction that are told
 WHOLE_MAX: Final = 200  # characters of a value in the details; the table of operations has all
@@ -208,7 +209,7 @@ def _brief(value: Any) -> str:
         return ", ".join(f"{key}: {_brief(each)}" for key, each in value.items())
     if isinstance(value, list):
         if len(value) > VALUES_MAX:
-            return f"{len(value)} values, last {_brief(value[-1])}"
+            return f"{counted(len(value), 'value')}, last {_brief(value[-1])}"
         return " ".join(map(_brief, value))
     return str(value)
 

@@ -25,6 +25,7 @@ from harness.environments.protocol import (
 )
 from harness.errors import UsageError
 from harness.history.record import Plan
+from harness.history.sentences import counted
 from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
@@ -179,8 +180,8 @@ def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | N
     )
     if spec.nodes is not None and len(env.nodes) != spec.nodes:
         raise UsageError(
-            f"--nodes {spec.nodes} does not match the {len(env.nodes)} nodes of --env {env.name}; "
-            "remove --nodes"
+            f"--nodes {spec.nodes} does not match the {counted(len(env.nodes), 'node')} of --env "
+            f"{env.name}; remove --nodes"
         )
     if trace is not None and not isinstance(env, CanReplay):
         raise UsageError("--trace requires --env simulated")

@@ -38,7 +38,9 @@ class Answer(msgspec.Struct):
         if self.error is not None:
             self.value = None
         elif self.value is msgspec.UNSET:
-            raise ValueError("the reply has neither a value nor an error")
+            raise ValueError(
+                'a reply of the driver program must have a "value" or an "error" field'
+            )
 
 
 def answers_in(line: bytes) -> Iterator[Answer]:

@@ -333,8 +333,8 @@ def completed(
         whole = {name: its for name, its in drawn.items() if name not in optional} | given
     if fault.takes is Grudges and len(given) == 1:
         raise UsageError(
-            f"{where}: set both 'kind' and 'grudge' or neither, or use a partition-KIND fault "
-            "such as partition-primary"
+            f"{where}: set both 'kind' and 'grudge' (the links to block) or neither, or use a "
+            "partition-KIND fault such as partition-primary"
         )
     try:
         msgspec.convert(whole, fault.takes)

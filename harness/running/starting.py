@@ -9,6 +9,7 @@ from collections.abc import Callable
 from harness.environments.protocol import CanStart, Preloads
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, HistoryError, Unreachable
+from harness.history.sentences import counted
 from harness.running.context import RunContext
 from harness.running.record import record_of, volatile
 from harness.running.stopping import give_back
@@ -21,7 +22,7 @@ async def start(run: RunContext) -> None:
     """Start the servers, or connect to them, and begin to record."""
     run.folder.create()
     doing = "starting" if isinstance(run.env, CanStart) else "connecting to"
-    run.begin("start", f"{doing} {len(run.env.nodes)} nodes")
+    run.begin("start", f"{doing} {counted(len(run.env.nodes), 'node')}")
     run.undo.callback(shutil.rmtree, run.folder.path / "data", ignore_errors=True)
     run.undo.push_async_callback(run.env.close)
     run.undo.push_async_callback(run.target.close)

@@ -11,6 +11,7 @@ from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed
 from harness.history.events import invoked as invocation_of
 from harness.history.operations import NEMESIS, Op
+from harness.history.sentences import counted
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.topology import slot_of
@@ -45,7 +46,7 @@ async def _delete_keys(run: RunContext) -> None:
             await run.ask_primary(shard, partial(_unlink, keys))
         except EnvironmentFailed as e:
             prefix = key_prefix(run.env, run.folder.path)
-            run.tell(f"could not delete {len(keys)} test keys that match {prefix}*: {e}")
+            run.tell(f"could not delete {counted(len(keys), 'test key')} matching {prefix}*: {e}")
 
 
 async def _unlink(keys: Sequence[str], connection: RedisConnection) -> None:

@@ -20,6 +20,7 @@ from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.set import Set
 from harness.targets import Disturbance
 from harness.workloads.base import WorkloadOptions, effects_by_way, final_reads, log_claims
@@ -84,7 +85,8 @@ class Keyspace:
         others = replies.integer("DBSIZE", await connection.call("DBSIZE"), least=0)
         if others:
             raise UsageError(
-                f"--workload keyspace requires an empty database, but the server has {others} keys"
+                "--workload keyspace requires an empty database, but the server has "
+                f"{counted(others, 'key')}"
             )
 
     def final(self) -> Generator | None:
@@ -170,7 +172,9 @@ class Keyspace:
         key goes before, which a node that does not have them redirects. While their slot moves, ASK
         leads to a node that has only some of them."""
         if connection.asking:
-            raise rx.ResponseError("TRYAGAIN a part of the keys is at either node")
+            raise rx.ResponseError(
+                "TRYAGAIN the keys are split between two nodes while their slot is migrating"
+            )
         (owned, reply), role = await with_roles(connection, ("EXISTS", self._prefix), command)
         for each in (owned, reply):
             if isinstance(each, Exception):

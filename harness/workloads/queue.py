@@ -239,7 +239,10 @@ class Queue:
         found = await connection.calls(("RPUSH", alone, self._values.stored(value)), move)
         if isinstance(found[1], rx.AskError) and not isinstance(found[0], Exception):
             # A client that followed the redirection would have the element twice in its list.
-            raise rx.TryAgainError(f"after RPUSH the slot was elsewhere: {found[1]}")
+            raise rx.TryAgainError(
+                "RPUSH succeeded, but the next command was redirected because the key's slot is "
+                f"migrating: {found[1]}"
+            )
         for reply in found:
             if isinstance(reply, Exception):
                 raise reply

@@ -78,7 +78,9 @@ async def move_when_pushed(connection: RedisConnection, key: str, number: int, v
             return_exceptions=True,
         )
     except ConnectFailed as e:
-        raise rx.ConnectionError(f"of the client that pushes: {e}") from e
+        raise rx.ConnectionError(
+            f"the second connection, which pushes the element for BLMOVE, could not be opened: {e}"
+        ) from e
     finally:
         await other.close()
     if moved is None or isinstance(moved, BaseException):

@@ -29,7 +29,7 @@ def _integer(n: int) -> bytes:
     for code, size in ((0xF1, 2), (0xF2, 3), (0xF3, 4), (0xF4, 8)):
         if -(1 << 8 * size - 1) <= n < 1 << 8 * size - 1:
             return bytes([code]) + n.to_bytes(size, "little", signed=True)
-    raise ValueError(f"{n} has more than 64 bits")
+    raise ValueError(f"cannot encode the integer {n} in a listpack: it has more than 64 bits")
 
 
 def as_integer(word: bytes) -> int | None:
@@ -69,7 +69,7 @@ def pack(words: Iterable[Element]) -> bytes:
 def unpack(data: bytes) -> list[bytes]:
     """Return the elements as strings; raises ValueError or IndexError for malformed data."""
     if len(data) < HEADER + 1 or int.from_bytes(data[:4], "little") != len(data):
-        raise ValueError("a listpack with a wrong length")
+        raise ValueError("invalid listpack: its header does not match its length")
     words: list[bytes] = []
     i = HEADER
     while data[i] != 0xFF:
@@ -77,7 +77,7 @@ def unpack(data: bytes) -> list[bytes]:
         words.append(word)
         i += size + len(_backlen(size))
         if i >= len(data):
-            raise ValueError("a listpack without an end byte")
+            raise ValueError("invalid listpack: the end byte is missing")
     return words
 
 
@@ -101,7 +101,7 @@ def _read(data: bytes, i: int) -> tuple[bytes, int]:
         size = (2, 3, 4, 8)[code - 0xF1]
         n = int.from_bytes(data[i + 1 : i + 1 + size], "little", signed=True)
         return b"%d" % n, 1 + size
-    raise ValueError(f"a listpack element of unknown encoding {code:#x}")
+    raise ValueError(f"invalid listpack: an element has the unknown encoding {code:#x}")
 
 
 def _string(data: bytes, i: int, size: int) -> bytes:

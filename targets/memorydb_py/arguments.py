@@ -196,9 +196,14 @@ def check(given: argparse.Namespace) -> None:
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
     if given.role == "az" and given.name not in given.azs:
-        raise ValueError(f"--az must also list this log replica, {given.name}")
+        raise ValueError(
+            "--az must list every replica of the transaction log, including the one being started, "
+            f"{given.name}"
+        )
     if given.role == "snapshotter" and given.snapshots is None and given.objects is None:
-        raise ValueError("a snapshotter requires --snapshots or --objects")
+        raise ValueError(
+            "a snapshotter needs a place to store snapshots: pass --snapshots or --objects"
+        )
     if given.role == "objects" and given.snapshots is None:
         raise ValueError(
             "an object store requires --snapshots, the directory that stores its snapshots"

@@ -304,7 +304,8 @@ class OperatorFailover:
             run_id = info.get("run_id", "")
             if run_id and run_id in servers:
                 raise UsageError(
-                    f"--nodes: {servers[run_id]} and {node} are the same server (run id {run_id})"
+                    f"--nodes: {servers[run_id]} and {node} are the same server (run id {run_id}); "
+                    "list each server only once"
                 )
             servers[run_id] = node
         if not self._reached:

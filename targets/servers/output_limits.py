@@ -41,14 +41,19 @@ def output_limits(text: str, others: str = DEFAULT) -> Mapping[str, OutputLimit]
     seconds; `others`: the same, for classes that are missing. Raises ValueError."""
     words = text.lower().split()
     if not words or len(words) % 4:
-        raise ValueError("give groups of a class, a hard limit, a soft limit, and seconds")
+        raise ValueError(
+            "expected four values for each client class: the class, a hard limit, a soft limit, "
+            "and seconds"
+        )
     limits = {} if text == DEFAULT else dict(output_limits(others))
     for i in range(0, len(words), 4):
         name, hard, soft, seconds = words[i : i + 4]
         name = "slave" if name == "replica" else name
         if name not in CLASSES:
-            raise ValueError(f"'{printable(name.encode())}' is not a class: give normal, replica "
-                             "or pubsub")  # fmt: skip
+            raise ValueError(
+                f"'{printable(name.encode())}' is not a client class: expected normal, replica "
+                "or pubsub"
+            )
         if not seconds.isdecimal() or len(seconds) > 9:
             raise ValueError(f"'{printable(seconds.encode())}' is not a number of seconds")
         limits[name] = OutputLimit(size_of(hard), size_of(soft), int(seconds))

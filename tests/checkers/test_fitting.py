@@ -43,4 +43,6 @@ def test_one_model_that_was_not_decided_leaves_the_whole_open(
 ) -> None:
     verdict = judged(tmp_path, monkeypatch, "unordered-queue")
     assert verdict.valid == UNKNOWN
-    assert verdict.why.endswith("; none of them is known to hold; not decided: unordered-queue")
+    assert verdict.why.endswith(
+        "; the history is not known to satisfy any of them; not decided: unordered-queue"
+    )

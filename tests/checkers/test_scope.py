@@ -143,7 +143,7 @@ def test_a_fault_that_reached_clients_only_is_told_so(
 def test_the_claim_and_the_verdict_name_a_partition_by_what_it_cut() -> None:
     given = replace(record(nemesis="partition"), faults=["partition"], asked=Asked(minimum={}))
     results = judge(noted(OF_A_SET, *cut("partition", ["c1>n1"]), Ended()), given)
-    assert "1 of 1 partition (clients only) faults" in results.claims["coverage"].why
+    assert "1 of 1 partition (clients only) fault had" in results.claims["coverage"].why
     assert results.tested is not None
     assert "faults blocked traffic on 1 client link" in lines(results.tested)[1]
 

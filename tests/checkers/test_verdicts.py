@@ -101,7 +101,7 @@ def test_enough_successes_and_effective_faults_are_coverage() -> None:
         (reads(1), {"end": False}, "the run did not complete"),
         (
             [("invoke", NEMESIS, "settle"), ("info", NEMESIS, "settle", None, "n2 is not up")],
-            {}, "did not recover after the faults were healed: n2 is not up",
+            {}, "stopped waiting for it to recover: n2 is not up",
         ),
         (
             [("invoke", 0, "read"), ("ok", 0, "read", 1, None, "n2", "replica")],
@@ -151,7 +151,7 @@ def test_an_unknown_run_names_its_most_frequent_error() -> None:
         ("invoke", 0, "read", ["k", None]),
         ("fail", 0, "read", ["k", None], "no primary"),
     ]
-    assert "for 1 key: 1 of 1 attempts ended with: no primary" in coverage(*final, final=True).why
+    assert "for 1 key: 1 of 1 attempt ended with: no primary" in coverage(*final, final=True).why
 
 
 def test_a_run_that_did_not_try_enough_says_so_once() -> None:

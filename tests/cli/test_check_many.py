@@ -182,7 +182,7 @@ def test_the_strongest_model_comes_first(folder: Path, capsys: pytest.CaptureFix
     first, *lines = text.splitlines()
     assert (
         first == "invalid  stale.jsonl  9 models apply to this history; "
-        "the strongest that it satisfies: sequential"
+        "the strongest that the history satisfies: sequential"
     )
     assert lines[0].startswith("    invalid  register: client 1 read 1 at event 4, after ")
     weaker = "sequential", "causal-convergence", "causal-memory", "causal"

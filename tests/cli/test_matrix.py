@@ -192,7 +192,7 @@ def test_an_interrupted_matrix_goes_on_where_it_was(
         (None, "cannot read matrix.json: No such file"),
         ("{", "does not describe a matrix"),
         ('{"format": 2, "matrices": [], "runs": []}', "format 2): update harness"),
-        ('{"matrices": [{}], "runs": []}', "has 0 runs for 1 cells"),
+        ('{"matrices": [{}], "runs": []}', "lists 0 runs for 1 combination,"),
     ],
 )
 def test_a_folder_that_is_no_matrix_is_refused(

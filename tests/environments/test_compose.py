@@ -157,7 +157,7 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
     ran = beside(engine, tmp_path, made, *SHORT, *options)
     assert ran.code == 0, ran.out + ran.err
-    assert "1 of 1 partition-client faults had an effect" in ran.out
+    assert "1 of 1 partition-client fault had an effect" in ran.out
 
 
 def test_the_documented_command_is_the_one_that_is_told() -> None:

@@ -148,8 +148,8 @@ def test_another_written_value_is_a_warning(
     assert run_command(["check", "--model", "register", str(path)]) == 0
     said = capsys.readouterr()
     assert (
-        "a.edn:2: write completed with 7 instead of 6; the value of the completion is used"
-        in said.err + said.out
+        "a.edn:2: write completed with 7 instead of 6; the checker uses the value of the "
+        "completion, not that of the invocation" in said.err + said.out
     )
 
 

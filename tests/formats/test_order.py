@@ -120,4 +120,4 @@ def test_files_without_times_or_of_different_shapes_are_not_merged(tmp_path, cap
     write(tmp_path / "b.json", pair(1, "read", 1, None, None))
     assert "b.json:1: --merge requires a timestamp" in check(capsys, "--merge", tmp_path)[1]
     write(tmp_path / "b.json", [{"op": "read", "value": 1, "start": 3, "end": 4}])
-    assert "b.json has operations without keys" in check(capsys, "--merge", tmp_path)[1]
+    assert "b.json has one row per operation" in check(capsys, "--merge", tmp_path)[1]

@@ -152,7 +152,7 @@ def test_writes_without_values_are_refused_and_writes_alone_prove_nothing(check)
 
 def test_a_counter_that_is_never_read_is_valid_with_a_warning(check):
     code, printed = check(table("a,add,x,1,0,5"), model="counter", name="h.csv")
-    assert (code, "nothing is tested" in printed) == (0, True)
+    assert (code, "its value cannot be checked" in printed) == (0, True)
 
 
 @pytest.mark.parametrize(("remark", "code"), [("checked by hand", 1), ("timed out", 2)])

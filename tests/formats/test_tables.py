@@ -108,7 +108,7 @@ def test_a_table_without_times_has_no_real_time(tmp_path: Path) -> None:
         ("session,txn,op,value\n", "no column for the role key; "),
         ("time,type,op,value\n", "no column for the role process; "),
         ("op,value\n", "no column for the role process; "),
-        ("time,client,tx,type,op,key,value\n", "cannot be both an event"),
+        ("time,client,tx,type,op,key,value\n", "cannot also have separate rows"),
         ("1,2,3\n", "no column for the role operation; "),
         ("", "no column for the role operation; "),
     ],

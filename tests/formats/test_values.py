@@ -183,7 +183,7 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
     [
         ("txn", [["r", 1, None]], [["append", 1, [2]]], "[append 1 [2]] instead of [r 1 nil]"),
         ("txn", [["r", 1, None]], [["r", 2, 5]], "[r 2 5] instead of [r 1 nil]"),
-        ("txn", [["r", 1, None], ["w", 2, 1]], [["r", 1, 5]], "1 steps instead of 2"),
+        ("txn", [["r", 1, None], ["w", 2, 1]], [["r", 1, 5]], "1 step instead of 2"),
         ("txn", [["r", 1, None]], [["r", 1, 5]], None),
         ("txn", [["r", 1]], [["r", 1, 5]], None),
         ("write", 1, 1, None),

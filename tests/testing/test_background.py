@@ -100,7 +100,7 @@ def test_a_primary_is_killed_in_mid_test_as_the_documents_show(
     )  # fmt: skip
     assert "1 passed" in done.stdout, done.stdout + done.stderr
     down = harness("down")
-    assert "1 of 1 kill faults had an effect" in down.stdout
+    assert "1 of 1 kill fault had an effect" in down.stdout
     assert down.returncode == 0, down.stdout
 
 

@@ -22,5 +22,5 @@ def test_a_node_that_imports_a_slot_is_not_asked_for_all_keys(f: str) -> None:
         asyncio.run(workload.apply(connection, Op(0, 0, "invoke", 0, f, [0, None])))
     assert outcome_of(raised.value, read=True) == (
         "fail",
-        "TRYAGAIN a part of the keys is at either node",
+        "TRYAGAIN the keys are split between two nodes while their slot is migrating",
     )

@@ -50,12 +50,12 @@ class AbortedForAReason:
         if not aborted:
             why = (
                 "WATCH aborted no transaction before the first fault, so there was no abort to "
-                "check"
+                "check (later aborts are not checked, because a fault can cause them)"
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"WATCH aborted {counted(len(aborted), 'transaction')}, always after a write to a "
-            "watched key"
+            f"WATCH aborted {counted(len(aborted), 'transaction')}, and each abort was justified "
+            "by a write to a watched key"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 

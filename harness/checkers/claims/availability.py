@@ -65,8 +65,8 @@ class Availability:
             apart = _apart(writes, [began.time for began, _ in recorded.events.faults()])
             if apart:
                 why += (
-                    "; the longest gap between successful writes around a fault was "
-                    f"{apart / 1e9:.3f} s"
+                    "; the longest time between two successful writes that spans the start of a "
+                    f"fault was {apart / 1e9:.3f} s"
                 )
             return Verdict(valid=True, judged=False, why=why)
         if longest_s > self._most_s:
@@ -75,8 +75,8 @@ class Availability:
         if valid is True and "" in writes and CUT in _said(recorded):
             valid = UNKNOWN  # a shard that failed may be hidden by another one
             why += (
-                "; --max-unavailable could not be verified, because the slot map is too fragmented "
-                "to measure each shard separately"
+                "; the verdict on --max-unavailable is unknown, because the cluster's slots are "
+                "split into too many ranges to measure the outages of each shard separately"
             )
         outages: dict[str, Any] = {"longest_outage_s": overall_s}
         if named := {shard: by_shard_s[shard] for shard in sorted(by_shard_s) if shard}:
@@ -175,7 +175,7 @@ def _measured(recorded: Recorded, shard_of: Callable[[Pair], str]) -> Verdict:
     pairs = [p for p in recorded.pairs if p.invoke.node is None]
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     if not times:
-        why = "no operation on the primary succeeded"
+        why = "no operation on the primary succeeded, so availability could not be measured"
         return Verdict(valid=UNKNOWN, judged=False, why=why)
     begin = recorded.began_at
     end = recorded.ended_at if recorded.healed_at is None else recorded.healed_at
@@ -199,7 +199,10 @@ def _measured(recorded: Recorded, shard_of: Callable[[Pair], str]) -> Verdict:
         "longer"
     )
     if slowest is not None:
-        why += f"; operations succeeded again within {slowest:,.0f} ms after a fault ended"
+        why += (
+            f"; after a fault was healed, it took at most {slowest:,.0f} ms until an operation "
+            "succeeded"
+        )
     shards: dict[str, list[Pair]] = {}
     for p in pairs:
         shards.setdefault(shard_of(p), []).append(p)

@@ -14,6 +14,7 @@ from harness.checkers.verdict import Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 from harness.models.bank import Bank
 from harness.violations import TYPES
 
@@ -116,7 +117,7 @@ def _of_list(pair: Pair) -> Pair:
 def _name(pair: Pair) -> str:
     if pair.invoke.f != "read":
         return f"transfer {pair.invoke.value[1][NUMBER]}"
-    return f"read {len(pair.value[1][TRANSFERS])} transfers"
+    return f"read {counted(len(pair.value[1][TRANSFERS]), 'transfer')}"
 
 
 def _listed(op: Op) -> Op:

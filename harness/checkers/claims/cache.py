@@ -148,16 +148,24 @@ class FreshCache:
         overwritten = len(replaced - {-1})
         if min(counts["cached"], overwritten) < FEWEST:
             why = (
-                f"too little caching to check: {counted(counts['cached'], 'cache hit')} on "
-                f"{counted(overwritten, 'overwritten value')}; enable client-side caching "
-                "in the driver"
+                "too little caching to check for stale values: the run had "
+                f"{counted(counts['cached'], 'cache hit')} and "
+                f"{counted(overwritten, 'cached value')} that a write replaced, and a verdict "
+                f"needs {FEWEST} of each; enable client-side caching in the driver"
             )
-            why = why if whole else "some of the driver's traffic was not recorded"
+            why = (
+                why
+                if whole
+                else (
+                    "some of the driver's traffic was not recorded, so its cache could not be "
+                    "checked"
+                )
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
             f"none of {counts['cached']:,} client-side cache hits returned a value after its "
-            f"invalidation; the stalest hit came {seconds(longest_ns)} after the key was "
-            "overwritten"
+            f"invalidation; an old value was served for at most {seconds(longest_ns)} after its "
+            "key was overwritten"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 

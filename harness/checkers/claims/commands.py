@@ -139,7 +139,10 @@ class LinearizableCommands:
 
 def unchecked_after_writes(count: int, what: str) -> str:
     """Return the clause that says how many operations, or dialogues, were left out."""
-    return f"{counted(count, what)} could not be checked after writes with unknown effects"
+    return (
+        f"{counted(count, what)} could not be checked, because an earlier write to the same keys "
+        "got an unexpected reply and its effect is unknown"
+    )
 
 
 def as_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
@@ -170,7 +173,10 @@ class UnlikeTheModel:
         return Verdict(
             valid=True,
             judged=False,
-            why="every reply has a form that the model of this server version knows",
+            why=(
+                "every reply is one that its command can return, according to the harness's model "
+                "of this server version"
+            ),
         )
 
 

@@ -25,9 +25,10 @@ class SameCopies:
         if not shards:
             compares = recorded.record is not None and recorded.record.compares
             why = (
-                "replicas were not compared with the primary"
+                "replicas were not compared with the primary at the end of the run, so it is "
+                "unknown whether their data matches"
                 if compares
-                else "this run does not compare replicas with the primary"
+                else ("this run does not compare the data of the replicas with that of the primary")
             )
             return Verdict(valid=UNKNOWN, judged=compares, why=why)
         findings = Findings(recorded)
@@ -51,7 +52,7 @@ class SameCopies:
         if errors:
             return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
         if not replicas and any(event.what.gone for event in shards):
-            why = "no replica was left to compare with the primary"
+            why = "no replica was left to compare with the primary at the end of the run"
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         if not held:
             why = (
@@ -90,8 +91,8 @@ class SameConsumers:
             )
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
         why = (
-            "replicas list different consumers than the primary for "
-            f"{counted(count, 'stream copy', 'stream copies')}"
+            f"in {counted(count, 'case')}, a replica lists different consumers for a stream than "
+            "the primary does"
         )
         for told in [each for shard in shards for each in shard.consumers][:1]:
             why += f": key {told.key}: {told.node} lists {told.at_node}, but "

@@ -110,21 +110,30 @@ class CounterAccounting:
             return findings.verdict(evidence)
         if final is None:
             return Verdict(
-                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+                valid=UNKNOWN,
+                why="the run has no final reads, so it is unknown whether increments were lost",
+                evidence=evidence,
             )
         if unread:
-            why = f"no final read succeeded for {counted(len(unread), 'key')}"
+            why = (
+                f"no final read succeeded for {counted(len(unread), 'key')}, so it is unknown "
+                "whether increments were lost"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not acknowledged:
-            return Verdict(valid=UNKNOWN, why="no increment was acknowledged", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why="no increment was acknowledged, so there was nothing to check",
+                evidence=evidence,
+            )
         return Verdict(
             valid=True,
             evidence=evidence,
             why=(
-                f"all {seen:,} values read from {counted(len(sums), 'counter')} are within "
-                f"bounds; the final total is {evidence['final']:,}, between the "
-                f"{evidence['acknowledged']:,} acknowledged and the {evidence['possible']:,} "
-                "attempted"
+                f"all {seen:,} values read from {counted(len(sums), 'counter')} are consistent "
+                f"with the increments; the final total of {evidence['final']:,} lies between the "
+                f"sum of the acknowledged increments ({evidence['acknowledged']:,}) and the sum of "
+                f"those that may have been applied ({evidence['possible']:,})"
             ),
         )
 

@@ -100,7 +100,10 @@ class Coverage:
         why = f"{counted(ok, 'operation')} succeeded"
         if faults:
             why += "; " + ", ".join(
-                f"{c.effective} of {c.injected} {named(kind, self._tested)} faults had an effect"
+                (
+                    f"{c.effective} of {counted(c.injected, f'{named(kind, self._tested)} fault')} "
+                    "had an effect"
+                )
                 for kind, c in faults.items()
             )
         return Verdict(valid=True, why=why, evidence=evidence)
@@ -157,7 +160,10 @@ class Coverage:
     def _missing_at_the_end(self, recorded: Recorded) -> Iterator[str]:
         final = recorded.final_index
         if self._final and final is None:
-            yield "the run ended before the final reads"
+            yield (
+                "the run ended before the final reads, which verify the data after the faults are "
+                "healed"
+            )
         elif self._final and final is not None:
             unread = _unread(recorded, final)
             if unread:
@@ -181,7 +187,7 @@ def why_no_more(pairs: Sequence[Pair]) -> str:
     alike = Counter(_NUMBER.sub("0", reason) for reason in reasons)
     most, count = alike.most_common(1)[0]
     example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == most)
-    return f"{count:,} of {len(pairs):,} attempts ended with: {example}"
+    return f"{count:,} of {counted(len(pairs), 'attempt')} ended with: {example}"
 
 
 def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str:
@@ -211,7 +217,10 @@ def _crash_of_a_client(recorded: Recorded) -> Iterator[str]:
 def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
     for event in recorded.events.of(Settled):
         if event.error is not None:
-            yield f"the database did not recover after the faults were healed: {event.error}"
+            yield (
+                "the run is inconclusive, because the database was not fully working again when "
+                f"the harness stopped waiting for it to recover: {event.error}"
+            )
     damaged = {
         began.what.did.get("process") or began.what.did.get("node")
         for began, healed in recorded.events.faults()

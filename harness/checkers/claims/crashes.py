@@ -70,7 +70,7 @@ class Crashes:
         if exited:  # `coverage` has the details
             why = (
                 f"{listed(list(dict.fromkeys(exited)))} exited unexpectedly, but neither the log "
-                "nor the exit code shows a crash"
+                "nor the exit code shows a crash, so the cause is unknown"
             )
             return Verdict(valid=UNKNOWN, why=why)
         if recorded.record is None or recorded.record.environment.environment == "external":
@@ -82,7 +82,10 @@ class Crashes:
         if not recorded.events.of(Ended):
             return Verdict(
                 valid=UNKNOWN,
-                why="the run ended before exit codes and logs were checked for crashes",
+                why=(
+                    "the run ended before exit codes and logs were checked for crashes, so it is "
+                    "unknown whether a server crashed"
+                ),
             )
         return Verdict(valid=True, why="no server process crashed")
 
@@ -139,7 +142,10 @@ def explanation(crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a crash is no violation, as when an injected fault may have caused it; None if it
     is one."""
     if crash.kind == "data" and _has_served(crash, recorded):
-        return "it had served clients since it started, so it did not fail to load its data"
+        return (
+            "this does not count as a failure to load its data, because it had already served "
+            "clients since it started"
+        )
     for began, ended in recorded.events.faults():
         skipped = began.what.skipped is not None  # a failed injection may have done its harm
         if skipped or (crash.until is not None and began.time > crash.until):
@@ -209,5 +215,6 @@ def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
         if ended.what.fault not in asked.under:
             yield (
                 f"{ended.what.effect.get('node')} exited under {ended.what.fault}, and the target "
-                "does not specify its behavior under that fault"
+                "does not specify whether a server may exit under that fault, so the verdict is "
+                "unknown"
             )

@@ -46,7 +46,7 @@ class UnexplainedDamage:
         if explained:
             why = (
                 "a server process reported corrupt data, which the injected faults "
-                f"({', '.join(explained)}) may explain"
+                f"({', '.join(explained)}) may explain, so this does not count as a violation"
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         for event in alarms:

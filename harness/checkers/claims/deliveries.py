@@ -68,7 +68,7 @@ class PendingEntries:
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
             f"{counted(len(entries), 'stream entry was', 'stream entries were')} pending for the "
-            f"correct consumer, including {claimed:,} claimed by another consumer"
+            f"correct consumer, including {claimed:,} that one consumer had claimed from another"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 

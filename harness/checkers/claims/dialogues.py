@@ -78,20 +78,28 @@ class ExplainedDialogues:
         evidence = {"dialogues": judged, "replies": replies, "undecided": hard}
         if findings:
             return findings.verdict(evidence)
-        unchecked = unchecked_after_writes(self.unchecked, "dialogue")
+        unchecked = unchecked_after_writes(self.unchecked, "scenario")
         if not wrote or hard * 100 > (judged + hard) * HARD_PERCENT:
             why = (
-                f"{counted(hard, 'multi-connection dialogue')} had too many interleavings to check"
+                f"{counted(hard, 'multi-connection scenario')} had too many interleavings to "
+                "check, so the verdict is unknown"
                 if hard
-                else "no multi-connection dialogue contained an acknowledged write"
+                else (
+                    "no multi-connection scenario contained an acknowledged write, so there was "
+                    "nothing to check"
+                )
             )
             why = unchecked if self.unchecked and not hard else why
             return Verdict(valid=UNDECIDED, why=why, evidence=evidence)
         why = (
-            f"all {replies:,} replies in {counted(judged, 'multi-connection dialogue')} are "
-            "consistent with a single server"
+            f"all {replies:,} replies in {counted(judged, 'multi-connection scenario')} are "
+            "consistent with a single server that executes one command at a time"
         )
-        why += f"; {hard:,} more had too many interleavings to check" if hard else ""
+        why += (
+            (f"; {counted(hard, 'other scenario')} had too many interleavings to check")
+            if hard
+            else ""
+        )
         why += f"; {unchecked}" if self.unchecked else ""
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -105,9 +113,12 @@ class UnlikeInDialogues:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         if not self._dialogues.unlike:
-            why = "every reply has a form that the model of this server version knows"
+            why = (
+                "every reply is one that its command can return, according to the harness's model "
+                "of this server version"
+            )
             return Verdict(valid=True, judged=False, why=why)
-        return as_unknown(self._dialogues.unlike.verdict({}), self._dialogues.unchecked, "dialogue")
+        return as_unknown(self._dialogues.unlike.verdict({}), self._dialogues.unchecked, "scenario")
 
 
 def _calm_until(recorded: Recorded, syncs: SlowSyncs) -> int:

@@ -138,24 +138,28 @@ def _verdict(
         return findings.verdict(evidence, f"in {counted(counts['calls'], 'driver call')}, ")
     if not counts["calls"] or not whole:
         why = (
-            "no driver call was recorded"
+            "no call to the driver (the client library) was recorded, so there was nothing to check"
             if whole
-            else "some of the driver's traffic was not recorded"
+            else (
+                "some of the driver's traffic was not recorded, so it is unknown whether a call "
+                "took effect twice"
+            )
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
     if perhaps is not None:
         why = (
             f"{counted(counts['perhaps_twice'], 'driver call')} may have taken effect twice, or "
-            f"without the caller's knowledge, such as {_told(perhaps)} at {seconds(perhaps.called)}"
+            "may have taken effect while reporting no effect, but the history does not prove it; "
+            f"an example is {_told(perhaps)} at {seconds(perhaps.called)}"
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    why = f"none of {counts['calls']:,} driver calls took effect twice"
+    why = f"none of {counted(counts['calls'], 'driver call')} took effect twice"
     if counts["sent_again"]:
-        why += f"; the driver retried {counts['sent_again']:,}"
+        why += f"; the driver retried {counts['sent_again']:,} of them"
     if counts["failed_but_done"]:
         why += (
-            f"; {counts['failed_but_done']:,} of {counts['failed']:,} calls that returned an error "
-            "still took effect"
+            f"; {counts['failed_but_done']:,} of {counted(counts['failed'], 'call')} that returned "
+            "an error still took effect"
         )
     return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -200,18 +204,22 @@ class CallersBack:
         parts = []
         if longest is not None:
             parts.append(
-                f"{len({each.caller for _, each in back})} of {callers} callers temporarily got "
-                f"no successful reply; the longest interruption lasted {seconds(longest_ns)} "
-                f"(caller {longest.caller}, starting at {seconds(longest.since)})"
+                f"{len({each.caller for _, each in back})} of {counted(callers, 'caller')} had "
+                f"calls that failed or took {SLOW_NS / 1e9:g} s or longer; the longest "
+                f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
+                f"{seconds(longest.since)})"
             )
         if never:
-            parts.append(f"{counted(len(never), 'caller')} never recovered")
+            parts.append(f"{counted(len(never), 'caller')} never got a successful reply again")
         if errors:
             ((most, _),) = errors.most_common(1)
             parts.append(
                 f"{counted(errors.total(), 'call')} failed, most often with {most[:ERROR]}"
             )
-        why = "; ".join(parts) or f"none of the driver's {callers} callers was interrupted"
+        why = "; ".join(parts) or (
+            f"none of the driver's {counted(callers, 'caller')} had a call that failed or took "
+            f"{SLOW_NS / 1e9:g} s or longer"
+        )
         evidence = {
             "longest_s": longest_ns / 1e9, "never": never, "errors": dict(errors.most_common(5)),
         }  # fmt: skip

@@ -27,7 +27,14 @@ class ExitCode:
             why = _sentence(event.what) + (f": {said}" if said else "")
             evidence = msgspec.to_builtins(event.what)
             return Verdict(valid=True, why=why, evidence=evidence, judged=False)
-        return Verdict(valid=UNKNOWN, why="the application's exit was not recorded", judged=False)
+        return Verdict(
+            valid=UNKNOWN,
+            why=(
+                "the application's exit code is unknown, because the history does not record its "
+                "exit"
+            ),
+            judged=False,
+        )
 
 
 def _sentence(ended: ApplicationEnded) -> str:

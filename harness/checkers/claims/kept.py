@@ -67,20 +67,26 @@ class KeptElements:
             return findings.verdict(evidence)
         if found["unread"] and asked:
             why = (
-                "no final read succeeded for the in-progress elements of "
-                f"{counted(found['unread'], 'queue')}"
+                "no final read succeeded for the processing lists or pending entries of "
+                f"{counted(found['unread'], 'queue')}, so it is unknown whether delivered elements "
+                "were retained"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not found["kept"]:
             why = (
-                "no element remained in a processing list or pending for a consumer"
+                "no element remained in a processing list or pending for a consumer at the end of "
+                "the run, so there was nothing to check"
                 if asked
-                else "processing lists and pending entries were not read"
+                else (
+                    "the run did not read the consumers' processing lists or pending entries, so "
+                    "they were not checked"
+                )
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
-            f"all {found['kept']:,} delivered but unacknowledged elements are retained exactly "
-            "once, in delivery order"
+            f"every element that a consumer received but did not acknowledge ({found['kept']:,} in "
+            "total) is still in its processing list or pending entries, exactly once and in "
+            "delivery order"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -245,6 +251,6 @@ class _Queue:
                 last[who] = element, pop
 
     def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
-        rows = [*involved, (self._read, f"read {len(self.kept)} in-progress elements")]
+        rows = [*involved, (self._read, f"read {counted(len(self.kept), 'in-progress element')}")]
         fields.setdefault("wrong", self._read)
         self._findings.report(type, rows, key=self._key, **fields)

@@ -89,14 +89,24 @@ class FencingTokens:
             return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
         if final is None:
             return Verdict(
-                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+                valid=UNKNOWN,
+                why=(
+                    "the run has no final reads, so it is unknown whether the last fencing tokens "
+                    "were retained"
+                ),
+                evidence=evidence,
             )
         if not any(len(of_lock) > 1 for of_lock in grants.values()):
             why = NO_SUCCESSOR
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if any(lock not in final for lock in grants):
             return Verdict(
-                valid=UNKNOWN, why="no final read succeeded for a lock", evidence=evidence
+                valid=UNKNOWN,
+                why=(
+                    "no final read succeeded for a lock, so it is unknown whether its last fencing "
+                    "token was retained"
+                ),
+                evidence=evidence,
             )
         why = f"fencing tokens increased monotonically across {count:,} lock grants"
         return Verdict(valid=True, why=why, evidence=evidence)
@@ -171,8 +181,8 @@ class Exclusion:
                 NO_SUCCESSOR
                 if certain
                 else (
-                    "the possible clock error exceeds the lock's lease, so mutual exclusion "
-                    "cannot be checked"
+                    "the servers' clocks may have been wrong by more than the duration of the "
+                    "lock's lease, so mutual exclusion cannot be checked"
                 )
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)

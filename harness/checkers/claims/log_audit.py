@@ -75,7 +75,11 @@ class LogAudit:
         found = recorded.events.of(Digests)
         if not found:
             return Verdict(
-                valid=UNKNOWN, why="the transaction log was not read at the end of the run"
+                valid=UNKNOWN,
+                why=(
+                    "the transaction log was not read at the end of the run, so it could not be "
+                    "compared with the history"
+                ),
             )
         shards = [event.what for event in found]
         failed = [digests.error for digests in shards if digests.error is not None]
@@ -112,15 +116,18 @@ class LogAudit:
             unread = [az for az, entries in digests.copies.items() if not entries]
             if unread or (len(digests.copies) > 1 and not digests.compared):
                 source = ", ".join(unread) if unread else "more than one log replica"
-                why = f"no transaction log entry was read from {source}"
+                why = (
+                    f"no transaction log entry was read from {source}, so it is unknown whether "
+                    "the replicas of the log agree"
+                )
                 return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
         agree = (
-            f"{checked:,} writes agree with the {evidence['entries']:,} entries of the transaction "
-            "log"
+            f"the outcomes that clients saw for {counted(checked, 'write')} agree with the "
+            f"{counted(evidence['entries'], 'entry', 'entries')} of the transaction log"
         )
         if not checked:  # the workload does not say what its writes leave there
-            agree = f"the transaction log has {evidence['entries']:,} entries"
+            agree = f"the transaction log has {counted(evidence['entries'], 'entry', 'entries')}"
         holders = counted(sum(len(digests.nodes) for digests in shards), "node")
         if snapshots := sum(len(digests.snapshots) for digests in shards):
             holders += f" and {counted(snapshots, 'snapshot')}"

@@ -149,10 +149,14 @@ class Messages:
             return findings.verdict(evidence)
         why = (
             f"{counted(len(subscriptions), 'subscription')} received {counted(heard, 'message')} "
-            "with no violation"
+            "with no violation of the Pub/Sub delivery guarantees"
         )
         if not heard:
-            return Verdict(valid=UNKNOWN, why="no subscriber received a message", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why="no subscriber received a message, so there was nothing to check",
+                evidence=evidence,
+            )
         if not self._logged and more:
             why += "; anomalies that the target permits: " + ", ".join(more.summary())
         return Verdict(valid=True, why=why, evidence=evidence)

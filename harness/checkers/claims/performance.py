@@ -31,7 +31,11 @@ class Performance:
         pairs = [p for p in recorded.pairs if p.done is not None]
         if not pairs:
             judged = self._max_p99_s is not None
-            return Verdict(valid=UNKNOWN, judged=judged, why="no operation completed")
+            return Verdict(
+                valid=UNKNOWN,
+                judged=judged,
+                why="no operation completed, so throughput and latency could not be measured",
+            )
         # Healing and the final reads take as long as they take.
         until = next((event.time for event in recorded.events.of(Healed)), recorded.ended_at)
         seconds = max(1e-9, (until - recorded.began_at) / 1e9)
@@ -51,7 +55,11 @@ class Performance:
             return Verdict(valid=True, judged=False, evidence=evidence, why=why)
         waited = _waited(recorded)
         if not waited:
-            return Verdict(valid=UNKNOWN, evidence=evidence, why="no operation was executed")
+            return Verdict(
+                valid=UNKNOWN,
+                evidence=evidence,
+                why="no operation was executed, so --max-p99 could not be checked",
+            )
         slowest = {f: quantiles(v)["p99"] for f, v in waited.items()}
         f = max(slowest, key=slowest.__getitem__)
         why = f"the highest p99 latency of any kind of operation was {slowest[f]:g} ms ({f})"

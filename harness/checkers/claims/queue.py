@@ -112,13 +112,21 @@ class QueueAccounting:
             return findings.verdict(evidence, context)
         if final is None:
             return Verdict(
-                valid=UNKNOWN, why="the run has no final reads to check against", evidence=evidence
+                valid=UNKNOWN,
+                why="the run has no final reads, so it is unknown whether elements were lost",
+                evidence=evidence,
             )
         if unread:
-            why = f"no final read succeeded for {counted(len(unread), 'queue')}"
+            why = (
+                f"no final read succeeded for {counted(len(unread), 'queue')}, so it is unknown "
+                "whether elements were lost"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not evidence["acknowledged"] or not evidence["popped"]:
-            why = "no push was acknowledged, or no element was popped"
+            why = (
+                "no push was acknowledged, or no element was popped; a verdict needs at least one "
+                "of each"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         return Verdict(
             valid=True,
@@ -304,7 +312,7 @@ class _Queue:
             self._report(
                 LOST,
                 *_pushed(e),
-                *((p, f"read {len(_result(p))} elements, without {e.name}")
+                *((p, f"read {counted(len(_result(p)), 'element')}, without {e.name}")
                   for p in self._reads[-1:]),
                 value=e.name, first=e.push, lost=[e.push], open_pops=opened,
             )  # fmt: skip

@@ -40,15 +40,18 @@ class Recovers:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.unfinished:
             why = (
-                "the harness could not finish its own changes to the database, so recovery was "
-                f"not checked: {event.error}"
+                "the harness could not finish a change that it had begun, such as a slot "
+                f"migration, so recovery was not checked: {event.error}"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
         if event.error is not None and seen.waited_ms < most_s * 1000:
             return Verdict(
                 valid=UNKNOWN,
-                why=f"the harness stopped waiting for recovery before the time limit: {what}",
+                why=(
+                    "it is unknown whether the database would have recovered in time, because the "
+                    f"harness stopped waiting for recovery before the time limit: {what}"
+                ),
                 evidence=evidence,
             )
         why = (

@@ -97,7 +97,12 @@ class GrowingPrefixes:
         reads = recorded.node_reads
         if not reads:
             return Verdict(
-                valid=UNKNOWN, why="no read was sent to a specific node", judged=self._judged
+                valid=UNKNOWN,
+                why=(
+                    "no read was sent to a specific node, so the reads of individual nodes could "
+                    "not be checked"
+                ),
+                judged=self._judged,
             )
         findings = Findings(recorded)
         for each in growing_prefixes(reads):
@@ -114,15 +119,16 @@ class GrowingPrefixes:
             verdict.judged = self._judged
             return verdict
         if not replicas:
-            why = "no replica read returned a value"
+            why = "no replica read returned a value, so there was nothing to check"
             return Verdict(valid=UNKNOWN, why=why, judged=self._judged, evidence=evidence)
         return Verdict(
             valid=True,
             judged=self._judged,
             evidence=evidence,
             why=(
-                f"in {len(reads):,} reads on {counted(len(nodes), 'node')}, each list extended the "
-                "previous list read from the same node"
+                f"no node went back in time: in {counted(len(reads), 'read')} on "
+                f"{counted(len(nodes), 'node')}, each list began with the whole list that the same "
+                "node had returned before"
             ),
         )
 
@@ -161,7 +167,7 @@ class ValuesOfNodes:
         if findings:
             return findings.verdict(evidence)
         if not seen:
-            why = "no read sent to a specific node returned a value"
+            why = "no read sent to a specific node returned a value, so there was nothing to check"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
             f"{seen:,} reads on individual nodes returned only appended values, without duplicates "
@@ -208,7 +214,7 @@ def _turned(reads: Sequence[Read]) -> Iterator[tuple[Read, Read, tuple[Any, Any]
 def _told(recorded: Recorded, r: Read) -> tuple[Pair, str]:
     """Return a read as a row of the table of a violation."""
     last = f", ending with {' '.join(str(v) for v in r.value[-3:])}" if r.value else ""
-    return recorded.by_index[r.call], f"read {len(r.value)} values{last}"
+    return recorded.by_index[r.call], f"read {counted(len(r.value), 'value')}{last}"
 
 
 class LostReads:
@@ -221,7 +227,7 @@ class LostReads:
         everything = recorded.node_reads + recorded.primary_reads
         left = left_at_the_end(recorded)
         if left is None:
-            why = "the run has no final reads to check against"
+            why = "the run has no final reads, so the final state of the data could not be checked"
             return Verdict(valid=UNKNOWN, judged=False, why=why)
         lost: dict[tuple[Hashable, Any], Read] = {}
         for r in sorted(everything, key=lambda r: r.ret):
@@ -261,9 +267,9 @@ class LostReads:
                 judged=False,
                 evidence=evidence,
                 why=(
-                    f"{counted(len(lost), 'value was', 'values were')} read and later lost; "
-                    f"{on_replica:,} had first been read on a replica, and {lost_writes:,} had "
-                    "been acknowledged"
+                    f"{counted(len(lost), 'value was', 'values were')} read and later lost; of "
+                    f"those, {on_replica:,} had first been read on a replica, and {lost_writes:,} "
+                    "had been acknowledged to the writer"
                 ),
             )
         return Verdict(
@@ -295,10 +301,20 @@ class Converged:
     def check(self, recorded: Recorded, /) -> Verdict:
         start, healed = recorded.final_index, recorded.healed_at
         if start is None or healed is None:
-            return Verdict(valid=UNKNOWN, why="the run has no final reads to check against")
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "the run has no final reads, so the final state of the data could not be "
+                    "checked"
+                ),
+            )
         if any(event.error is not None for event in recorded.events.of(Settled)):
             return Verdict(
-                valid=UNKNOWN, why="not checked, because recovery after the faults did not complete"
+                valid=UNKNOWN,
+                why=(
+                    "it is unknown whether the nodes converged: their data was not compared, "
+                    "because recovery after the faults did not complete"
+                ),
             )
         asked = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
@@ -325,7 +341,8 @@ class Converged:
         if differing and looked_s < self._bound_s:
             why = (
                 f"nodes still differed {looked_s:.1f} s after the faults were healed, but were not "
-                f"read again after the {self._bound_s:g} s allowed for convergence"
+                f"read again after the {self._bound_s:g} s allowed for convergence, so it is "
+                "unknown whether they converged in time"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if differing:
@@ -336,14 +353,26 @@ class Converged:
             return findings.verdict(evidence, f"of {counted(len(keys), 'key')}, ")
         if missing or not keys:
             why = (
-                f"{counted(len(missing), 'final read')} got no reply" if keys else "no key was read"
+                f"{counted(len(missing), 'final read')} got no reply, so it is unknown whether all "
+                "nodes converged"
+                if keys
+                else (
+                    "no key was read at the end of the run, so it is unknown whether the nodes "
+                    "converged"
+                )
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not any(r.value for r in last.values()):
-            return Verdict(valid=UNKNOWN, why="all final reads were empty", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "all final reads were empty, so there was no data on which to compare the nodes"
+                ),
+                evidence=evidence,
+            )
         agree = (
-            f"all {len(self._nodes)} nodes had converged on {counted(len(keys), 'key')} "
-            f"{took_s:.1f} s after the faults were healed"
+            f"{counted(len(self._nodes), 'node')} had converged {took_s:.1f} s after the faults "
+            f"were healed: all returned the same data for {counted(len(keys), 'key')}"
         )
         return Verdict(valid=True, evidence=evidence, why=agree)
 
@@ -398,7 +427,11 @@ class Staleness:
             for node in sorted(ms)
         }
         if not evidence:
-            return Verdict(valid=UNKNOWN, why="no read was served by a replica", judged=False)
+            return Verdict(
+                valid=UNKNOWN,
+                why="no read was served by a replica, so staleness could not be measured",
+                judged=False,
+            )
         worst = max(ms, key=lambda n: max(ms[n]))
         stale = sum(1 for node in ms for v in ms[node] if v > 0)
         total = sum(len(v) for v in ms.values())
@@ -408,5 +441,8 @@ class Staleness:
             why += f", by up to {late:{'.0f' if late >= 10 else '.2g'}} ms and "
             why += f"{counted(max(versions[worst]), 'write')} (on {worst})"
         if lost:
-            why += f"; {counted(lost, 'lost write')} {'are' if lost > 1 else 'is'} not counted"
+            why += (
+                f"; {counted(lost, 'lost write')} {'are' if lost > 1 else 'is'} not counted as "
+                "staleness"
+            )
         return Verdict(valid=True, judged=False, evidence=evidence, why=why)

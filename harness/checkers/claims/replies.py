@@ -35,7 +35,11 @@ class RepliesOfTheRightKind:
         if findings:
             return findings.verdict(evidence)
         if not judged:
-            return Verdict(valid=UNKNOWN, why="no operation received a reply", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why="no operation received a reply, so there was nothing to check",
+                evidence=evidence,
+            )
         return Verdict(
             valid=True,
             why=f"{counted(judged, 'operation')} received replies of the expected type",
@@ -75,10 +79,13 @@ class AnsweredByReplica:
         if findings:
             return findings.verdict(evidence)
         if not asked:
-            why = "the roles of the replying nodes were not recorded"
+            why = (
+                "the roles of the replying nodes were not recorded, so it is unknown whether a "
+                "replica served an operation intended for the primary"
+            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
             f"no replica served an operation intended for the primary ({asked:,} checked); this "
-            "check does not detect a stale primary"
+            "check does not detect a replaced primary that still acts as the primary"
         )
         return Verdict(valid=True, why=why, evidence=evidence)

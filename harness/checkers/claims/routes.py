@@ -5,7 +5,7 @@ from __future__ import annotations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
 from harness.history.recorded import Recorded
-from harness.history.sentences import listed
+from harness.history.sentences import counted, listed
 
 
 class TrueRoutes:
@@ -17,18 +17,33 @@ class TrueRoutes:
         after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
         if seen.wrong and seen.unsteady:  # what is true for a moment can't be known everywhere
-            why = f"the primaries were still changing {after}: try a longer lease or timeout"
+            why = (
+                f"the primaries were still changing {after}, so the topology that nodes report "
+                "could not be checked: try a longer lease or failover timeout"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.wrong:
-            more = f"; and {seen.count - 1} more" if seen.count > 1 else ""
+            more = (
+                (f"; and {counted(seen.count - 1, 'more wrong reply', 'more wrong replies')}")
+                if seen.count > 1
+                else ""
+            )
             why = f"{after}, {seen.wrong[0]}{more}"
             return Verdict(valid=False, why=why, evidence=evidence)
         if not seen.nodes:
             return Verdict(
-                valid=UNKNOWN, why="no node replied to topology queries", evidence=evidence
+                valid=UNKNOWN,
+                why=(
+                    "no node replied to topology queries, so it is unknown whether clients are "
+                    "directed to the current primaries"
+                ),
+                evidence=evidence,
             )
         if seen.silent:
-            why = f"{listed(seen.silent)} did not reply to topology queries"
+            why = (
+                f"{listed(seen.silent)} did not reply to topology queries, so it is unknown "
+                "whether all nodes direct clients to the current primaries"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
             f"the topology reported by {listed(seen.nodes)} directs clients to the current "

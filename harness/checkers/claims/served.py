@@ -94,11 +94,22 @@ class ServedInTurn:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         if not self._waits_ms:
-            return Verdict(valid=UNKNOWN, judged=False, why="the run had no blocking pops")
+            return Verdict(
+                valid=UNKNOWN,
+                judged=False,
+                why="the run had no blocking pops, so there was nothing to check",
+            )
         findings, clocks = Findings(recorded), ClockErrors(recorded)
         looks = looks_of(recorded)
         if not any(look.wait for look in looks):  # a server may answer at once, without an element
-            return Verdict(valid=UNKNOWN, judged=False, why="no node reported a blocked client")
+            return Verdict(
+                valid=UNKNOWN,
+                judged=False,
+                why=(
+                    "no node reported a blocked client, so the order in which blocked clients are "
+                    "served could not be checked"
+                ),
+            )
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             if p.invoke.f in ("push", "pop", "read", "next") and p.type == "ok":
@@ -114,7 +125,8 @@ class ServedInTurn:
             return findings.verdict(evidence)
         if not compared:
             why = (
-                "no two clients were observed to block in a known order, so fairness was not tested"
+                "no two clients were observed to block in a known order, so it was not tested "
+                "whether the client that blocks first is served first"
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (

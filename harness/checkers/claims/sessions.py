@@ -82,7 +82,10 @@ class ModelsByNode:
             why = f"the checker could not decide whether reads on {where} satisfy {model}"
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
         if all(place.unknown == list(RUNGS) for place in places if place.where not in NOT_NODES):
-            why = "no read sent to a specific node returned a value"
+            why = (
+                "no read sent to a specific node returned a value, so session guarantees could not "
+                "be checked"
+            )
             return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
         return Verdict(valid=True, why=told, judged=judged, evidence=evidence)
 
@@ -129,7 +132,7 @@ def _judged(where: str, pairs: Sequence[Pair]) -> Place:
         return place
     broken = sum(outcome.valid is False for outcome in outcomes)
     if broken:
-        why = f"the operations on {broken} of {len(outcomes)} keys are not linearizable"
+        why = f"the operations on {broken} of {counted(len(outcomes), 'key')} are not linearizable"
         place.broke[LINEARIZABLE] = why
     else:
         place.unknown.append(LINEARIZABLE)

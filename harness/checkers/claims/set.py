@@ -99,13 +99,17 @@ class SetAccounting:
             )
             return replace(verdict, judged=self._judged)
         if final is None:
-            return self._unknown("the run has no final reads to check against", evidence)
+            return self._unknown(
+                "the run has no final reads, so it is unknown whether elements were lost", evidence
+            )
         if unread:
             return self._unknown(
-                f"no final read succeeded for {counted(len(unread), 'key')}", evidence
+                f"no final read succeeded for {counted(len(unread), 'key')}, so it is unknown "
+                "whether elements were lost",
+                evidence,
             )
         if not acknowledged:
-            return self._unknown("no add was acknowledged", evidence)
+            return self._unknown("no add was acknowledged, so there was nothing to check", evidence)
         why = self._why_valid(acknowledged, counted(sum(map(len, reads.values())), "read"))
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
 
@@ -257,7 +261,7 @@ class _Key:
 
     def _did(self, read: Pair, how: str, element: Any) -> str:
         assert read.done is not None
-        return f"read {len(read.done.value[1])} elements {how} {self._noun}{element}"
+        return f"read {counted(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
 
 
 def _precedes(a: Pair, b: Pair) -> bool:

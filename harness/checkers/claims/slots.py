@@ -21,30 +21,42 @@ class OneOwner:
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(SlotsSeen)
         if not found:
-            return Verdict(valid=UNKNOWN, why="slot ownership was not queried")
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "slot ownership was not queried at the end of the run, so it is unknown "
+                    "whether each slot has one owner"
+                ),
+            )
         seen = found[-1].what
         evidence = {"owners": seen.owners, "moving": seen.moving, "after_ms": seen.after_ms}
         repaired = [event.what for event in recorded.events.of(SlotsRepaired)]
         if repaired:
             why = "; ".join(map(_told, repaired[:REPAIRS_TOLD]))
             if len(repaired) > REPAIRS_TOLD:
-                why += f"; and {len(repaired) - REPAIRS_TOLD} more repairs"
+                why += f"; and {counted(len(repaired) - REPAIRS_TOLD, 'more repair')}"
             return Verdict(valid=False, why=why, evidence=evidence)
         if seen.by_hand:
             after_s = seen.after_ms / 1000
-            why = f"the harness had not finished its own slot migrations after {after_s:.0f} s: "
+            why = (
+                "slot ownership could not be checked, because the harness had not finished its own "
+                f"slot migrations after {after_s:.0f} s: "
+            )
             return Verdict(valid=UNKNOWN, why=why + ", ".join(seen.by_hand), evidence=evidence)
         silent = sorted(node for node, owners in seen.owners.items() if owners is None)
         if silent:
-            why = f"{', '.join(silent)} did not report slot ownership"
+            why = (
+                f"{', '.join(silent)} did not report slot ownership, so it is unknown whether all "
+                "nodes agree on the owner of each slot"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         views = Counter(seen.owners.values())
         after = f"{seen.after_ms / 1000:.1f} s after the faults were healed,"
         if seen.changes >= RESTLESS and (len(views) > 1 or seen.unowned or seen.moving):
             why = (
-                f"the primaries changed {seen.changes} times after the faults were healed, so slot "
-                "ownership could not converge: a lease or timeout may be too short for this "
-                "network"
+                f"the primaries changed {seen.changes} times after the faults were healed, so it "
+                "is unknown whether slot ownership would converge: a lease or failover timeout may "
+                "be too short for this network"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if len(views) > 1:
@@ -58,7 +70,10 @@ class OneOwner:
             have = ", ".join(f"{node} has {n}" for node, n in sorted(seen.strays.items()) if n)
             why = f"{after} nodes have keys in slots that other shards own: {have}"
         elif seen.strays:
-            why = f"{', '.join(sorted(seen.strays))} did not report key counts per slot"
+            why = (
+                f"{', '.join(sorted(seen.strays))} did not report key counts per slot, so it is "
+                "unknown whether keys were left in slots that other shards own"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         else:
             (owners,) = views

@@ -105,7 +105,12 @@ class TimesToLive:
             return findings.verdict(evidence, _known(recorded, findings))
         if not present:
             return Verdict(
-                valid=UNKNOWN, why="no read found a key before it expired", evidence=evidence
+                valid=UNKNOWN,
+                why=(
+                    "no read found a key before it expired, so it is unknown whether keys last "
+                    "until their expiry time"
+                ),
+                evidence=evidence,
             )
         if expired < EXPIRED_MIN:
             why = (
@@ -115,10 +120,14 @@ class TimesToLive:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not in_time or not after_all:
             which = "before" if not in_time else "after"
-            why = f"no key was read clearly {which} its expiry time, given the possible clock error"
+            why = (
+                "expiry could not be checked: the servers' clocks may have been so wrong that no "
+                f"read is known to have happened {which} its key's expiry time"
+            )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         why = (
-            f"{expired:,} keys expired on time, and {present:,} reads found a key before its expiry"
+            f"{expired:,} keys expired on time, and {counted(present, 'read')} correctly found a "
+            "key before its expiry"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -137,10 +146,8 @@ class TimesToLive:
         if latest >= deadline.earliest and (deadline.latest is None or earliest <= deadline.latest):
             return True
         findings.report(
-            MOVED, [*_set_row(written), (asked, (
-                f"read a TTL of {left_ms} ms"
-            ))], key=key, first=written,
-            wrong=asked, ttl=_ttl(written), later_ms=None,
+            MOVED, [*_set_row(written), (asked, f"read a TTL of {left_ms} ms")], key=key,
+            first=written, wrong=asked, ttl=_ttl(written), later_ms=None,
         )  # fmt: skip
         return False
 

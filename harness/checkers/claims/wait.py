@@ -108,7 +108,14 @@ def _check_key(pairs: list[Pair], sure: list[Pair], breaks: _Breaks, findings: F
             known = [p for p in appended if not breaks.between(p, read)]
             lost = next((p for p in known if p.invoke.value[1] not in value), None)
             if lost is not None:
-                _report(findings, read, f"{len(value)} values without it", None, lost, last_seen)
+                _report(
+                    findings,
+                    read,
+                    f"{counted(len(value), 'value')} without it",
+                    None,
+                    lost,
+                    last_seen,
+                )
             continue
         shown = acknowledged.get(value)
         if value is None or (shown is not None and _done(shown) < latest.invoke.index):

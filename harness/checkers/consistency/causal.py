@@ -134,19 +134,19 @@ def _reason(operations: Operations, edge: Edge, why: Reasons) -> str:
     if kind == WR:
         seen = next(r for r in operations.registers[after] if r.writer == before)
         value = written(operations.returned(seen))
-        return f"the first wrote the {value} that the second read from {seen.key}"
+        return f"the first operation wrote the {value} that the second read from {seen.key}"
     read = why.get((before, after)) or operations.lists[after]
     said = operations.read(read)
     if read.reader == before:
-        return f"the first {said}, missing the write of the second"
+        return f"the first operation {said}, and so did not see the write of the second"
     if read.reader == after:
         return f"the second {said}"
     if isinstance(read, Seen):
         return f"{operations.who(read.reader)} {said}"
     name = operations.all[read.reader].name
     return (
-        f"both wrote {read.key}, and {name} read the value of the second although the first was "
-        "visible to it"
+        f"both operations wrote {read.key}, and {name}, which causally follows the first, read the "
+        "value of the second"
     )
 
 

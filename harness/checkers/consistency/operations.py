@@ -83,7 +83,7 @@ def _steps(f: str, key: Any, value: Any, known: bool) -> Sequence[tuple[str, Any
         return [("append", key, element)]
     if f.startswith("cas"):
         if not isinstance(value, tuple) or len(value) < 2:
-            raise ValueError(f"the value of {f} must be [old, new], not {told(value)}")
+            raise ValueError(f"the value of a {f} operation must be [old, new], not {told(value)}")
         old, new, *seen = value
         if seen and seen[0] != old:
             return [("r", key, seen[0])]

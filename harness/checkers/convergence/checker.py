@@ -112,7 +112,7 @@ def check(
     what = counted(counts["confirmed"], "element" if is_set else "acknowledged add")
     why = f"{model} holds: {counted(evidence['final_reads'], 'final read')} confirmed {what}"
     if counts["stale_reads"]:
-        why += f", after {counted(counts['stale_reads'], 'stale read')}"
+        why += f", after {counted(counts['stale_reads'], 'stale read')}, which this model allows"
     return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
 
 

@@ -259,8 +259,8 @@ def with_nil(
             first = None if key in lists else initial_of(initial, key)
             if first is not None and what == "w" and value == first and not t.aborted:
                 raise Repeated(
-                    f"a write of {told(first)} cannot be distinguished from the initial value: see "
-                    f"{t.name}"
+                    f"a write of {told(first)} cannot be checked, because reading it looks the "
+                    f"same as reading the initial value: see {t.name}"
                 )
             if first is not None and what == "r" and value in (first, None):
                 steps.append((what, key, None if value == first else NIL))
@@ -325,8 +325,8 @@ def _lists(transactions: Sequence[Transaction]) -> set[Hashable]:
                 continue
             if value is None:
                 raise ValueError(
-                    f"a write of nil to {key!r} cannot be distinguished from the initial value: "
-                    f"see {t.name}"
+                    f"a write of nil to {key!r} cannot be checked, because reading it looks the "
+                    f"same as reading the initial value: see {t.name}"
                 )
             if kinds.setdefault(key, what) != what:
                 raise ValueError(

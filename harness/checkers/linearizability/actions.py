@@ -12,6 +12,7 @@ from typing import Any, Final
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
 from harness.history.names import client_name
+from harness.history.sentences import counted
 from harness.models.bank import TRANSFERS, Bank
 from harness.models.base import Model
 from harness.models.lease import Lease
@@ -160,7 +161,7 @@ def _read_text(e: Entry) -> str:
     recorded = freeze(recorded_value(e)) if e.pair is not None and e.known else e.value
     if isinstance(e.value, tuple) and isinstance(recorded, tuple) and len(recorded) > WHOLE_MAX:
         among = f", {brief(e.value)} among them" if e.value and len(e.value) < len(recorded) else ""
-        return f"read {len(recorded)} values{among}"
+        return f"read {counted(len(recorded), 'value')}{among}"
     return f"read {brief(recorded)}"
 
 

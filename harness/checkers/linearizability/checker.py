@@ -256,7 +256,8 @@ def check_columns(
             valid=UNKNOWN,
             evidence=evidence,
             why=(
-                f"{len(undecided)} of {len(outcomes)} keys were not decided: {', '.join(reasons)}; "
+                f"linearizability was not decided for {len(undecided)} of "
+                f"{counted(len(outcomes), 'key')}: {', '.join(reasons)}; "
                 f"{'key ' + next(iter(hard)) + ': ' if columns.keys else ''}"
                 f"{hardness_words(next(iter(hard.values())))}"
             ),
@@ -271,7 +272,10 @@ def check_columns(
     return Verdict(
         valid=True,
         evidence=evidence,
-        why=f"{operations:,} operations on {counted(several, 'key')} are linearizable",
+        why=(
+            f"{counted(operations, 'operation')} on {counted(several, 'key')} "
+            f"{'is' if operations == 1 else 'are'} linearizable"
+        ),
     )
 
 

@@ -14,6 +14,7 @@ from harness.checkers.linearizability.prefixes import Prefix
 from harness.checkers.linearizability.shrink import Core
 from harness.history.columns import OPEN
 from harness.history.moments import are_real
+from harness.history.sentences import counted
 from harness.history.wording import decimals
 
 LISTED_MAX: Final = 4  # operations of a prefix that are listed
@@ -45,7 +46,7 @@ class Explanation:
         for e in core:
             if left_out and e is left_out[0]:
                 lines.append(
-                    f"… {len(left_out)} more operations, from "
+                    f"… {counted(len(left_out), 'more operation')}, from "
                     f"{self.call_time(left_out[0])} to {self.call_time(left_out[-1])} …"
                 )
             if id(e) not in hidden:

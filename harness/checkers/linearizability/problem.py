@@ -174,7 +174,10 @@ def _numbered(values: Sequence[Any], model: Container) -> list[int]:
         try:
             distinct.sort()
         except TypeError as e:
-            raise ValueError(f"the elements must be comparable with each other: {e}") from e
+            raise ValueError(
+                "this model sorts the elements, so they must be comparable with each other, such "
+                f"as all numbers or all strings: {e}"
+            ) from e
     numbers = {v: i for i, v in enumerate(distinct)}
     return [-1 if v is None else numbers[v] for v in values]
 

@@ -233,7 +233,7 @@ def _read(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[b
         if ended is not None:
             return found[: ended.start()], ended[1]
         if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out after {SCRIPT_S:g} s")
+            raise TimeoutError(f"the command on the SSH host timed out after {SCRIPT_S:g} s")
 
 
 if not TYPE_CHECKING:  # what is gone is no name for mypy

@@ -106,11 +106,15 @@ class Connection(asyncio.Protocol):
             self.send(opening(self._secret, self._name, message.nonce, self._nonce))
             return
         if not isinstance(message, Proof):
-            raise msgspec.DecodeError("no proof came")
+            raise msgspec.DecodeError(
+                "authentication failed: the peer sent no proof of the shared secret"
+            )
         nonces = (self._challenge, message.nonce if self._accepts else self._nonce)
         expected = (opening if self._accepts else accepting)(self._secret, self._name, *nonces)
         if not hmac.compare_digest(message.digest, expected.digest):
-            raise msgspec.DecodeError("the secret is not proven")
+            raise msgspec.DecodeError(
+                "authentication failed: the peer does not have the same shared secret"
+            )
         if self._accepts:
             self.send(accepting(self._secret, self._name, *nonces))
         self._proven = True

@@ -161,5 +161,5 @@ def _number(name: str, text: str) -> int:
             raise ValueError(f"maxmemory: {e}") from e
     least, most = _BOUNDS.get(name, (1, 2**40))
     if not text.removeprefix("-").isdecimal() or len(text) > 20 or not least <= int(text) <= most:
-        raise ValueError(f"{name}={text}: give a whole number between {least} and {most}")
+        raise ValueError(f"{name}={text}: expected a whole number between {least} and {most}")
     return int(text)

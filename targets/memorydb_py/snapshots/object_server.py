@@ -38,7 +38,7 @@ async def _receive(reader: asyncio.StreamReader, most: int = SIZE_MAX) -> list[A
     try:
         size = int.from_bytes(await reader.readexactly(4), "big")
         if size > most:
-            raise OSError(f"a message of {size} bytes")
+            raise OSError(f"received a message of {size} bytes, but the limit is {most}")
         return _decoder.decode(await reader.readexactly(size))
     except (asyncio.IncompleteReadError, msgspec.MsgspecError) as e:
         raise OSError(f"no message: {e}") from e
@@ -108,7 +108,7 @@ class RemoteStore:
                 await _send(writer, list(request))
                 ok, value = await _receive(reader)
         except (TimeoutError, ValueError) as e:
-            raise OSError(f"the object store does not answer: {e}") from e
+            raise OSError(f"the object store for snapshots did not reply: {e}") from e
         finally:
             if writer is not None:
                 writer.close()

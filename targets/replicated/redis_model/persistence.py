@@ -75,7 +75,7 @@ class AppendOnlyFile:
             commands += unit
             whole += sum(len(pack(c)) for c in unit)
         if parser.error is not None and not data.endswith(b"\0"):
-            raise ValueError(f"{NAME}: {parser.error} after {whole} bytes")
+            raise ValueError(f"{NAME} is corrupt after its first {whole} bytes: {parser.error}")
         if whole < len(data):
             sometimes("a file had a torn end")
             self._host.log(f"{NAME}: {len(data) - whole} bytes of a torn end are cut off")

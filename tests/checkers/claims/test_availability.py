@@ -63,7 +63,7 @@ def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_faul
     for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
         recorded.history.append(op)
     measured = Availability(steady=False).check(Recorded(recorded.history))
-    assert measured.why.endswith("between successful writes around a fault was 3.000 s")
+    assert measured.why.endswith("that spans the start of a fault was 3.000 s")
 
 
 def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:

@@ -64,7 +64,10 @@ def test_what_the_last_sums_lack_is_counted() -> None:
 
 def test_increments_of_unknown_outcome_alone_are_unknown() -> None:
     verdict = judge(add(5, type="info"), final=5)
-    assert (verdict.valid, verdict.why) == ("unknown", "no increment was acknowledged")
+    assert (verdict.valid, verdict.why) == (
+        "unknown",
+        "no increment was acknowledged, so there was nothing to check",
+    )
 
 
 def test_failed_additions_do_not_count() -> None:

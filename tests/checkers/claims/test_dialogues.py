@@ -311,5 +311,8 @@ def test_a_node_that_was_demoted_need_not_know() -> None:
 def test_the_first_wrong_reply_is_told_with_what_was_said_until_then() -> None:
     verdict = judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
     (finding,) = verdict.evidence["findings"]
-    assert finding["sentence"] == "n1 replied to GET k with 7 at 1.003 s; expected 1"
+    assert finding["sentence"] == (
+        "n1 replied to GET k with 7 at 1.003 s, which contradicts the earlier commands and "
+        "replies; expected 1"
+    )
     assert [row["what"] for row in finding["rows"]] == ["dialogue 0", "SET k 1", "GET k"]

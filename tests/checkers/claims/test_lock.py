@@ -92,7 +92,7 @@ def test_the_clock_error_that_the_target_declares_shortens_the_certain_lease() -
     assert Exclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=20)).valid is True
     nothing = Exclusion(LEASE_MS).check(overlapping(rows, clock_error_ms=LEASE_MS))
     assert nothing.valid == "unknown"
-    assert nothing.why.startswith("the possible clock error exceeds the lock's lease")
+    assert nothing.why.startswith("the servers' clocks may have been wrong by more than the")
 
 
 @pytest.mark.parametrize(

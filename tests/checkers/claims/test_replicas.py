@@ -54,7 +54,7 @@ def test_growing_reads_of_each_node_are_valid_even_if_nodes_differ() -> None:
 def test_a_read_that_shrinks_is_a_violation_with_what_was_lost() -> None:
     verdict = prefixes(read("n2", [1, 2, 3], 0), read("n2", [1], 5))
     assert verdict.valid is False
-    assert "n2 returned 3 values" in verdict.why
+    assert "n2 went back in time: it returned a list of 3 values" in verdict.why
     assert "without 2 of the earlier values" in verdict.why
     (told,) = verdict.evidence["findings"]
     assert len(told["rows"]) == 2
@@ -213,4 +213,6 @@ def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     )  # fmt: skip
     verdict = Staleness().check(made)
     assert verdict.evidence["n2"]["versions"]["max"] == 0
-    assert verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted"
+    assert (
+        verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted as staleness"
+    )

@@ -66,7 +66,7 @@ def test_a_loss_is_told_with_the_add_the_read_that_saw_it_and_the_one_that_lacks
         "the read by client 1000 at n1 at 0.007 s"
     )
     assert [row["what"] for row in told["rows"]] == [
-        "add 2", "read 2 elements with 2", "read 1 elements without 2",
+        "add 2", "read 2 elements with 2", "read 1 element without 2",
     ]  # fmt: skip
 
 

@@ -118,7 +118,7 @@ def test_clocks_may_err_by_what_a_fault_measured_of_them(
     assert (verdict.valid is not False) is early
     if healed is None:
         assert verdict.valid == "unknown"
-        assert "no key was read clearly before its expiry time" in verdict.why
+        assert "no read is known to have happened before its key's expiry time" in verdict.why
 
 
 def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_end() -> None:
@@ -159,7 +159,7 @@ def test_an_error_as_long_as_the_times_to_live_leaves_nothing_to_judge() -> None
 def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
     assert TimesToLive().check(history(put(), read(True, 20))).valid == "unknown"
     nothing = history(put(), read(False, 150))
-    assert TimesToLive().check(nothing).why == "no read found a key before it expired"
+    assert TimesToLive().check(nothing).why.startswith("no read found a key before it expired, so")
     assert LinearizableExpiry().check(nothing).valid == "unknown"
 
 

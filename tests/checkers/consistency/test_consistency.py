@@ -126,8 +126,8 @@ def test_violations_are_told(operations: list, broken: set[str], why: str) -> No
     ("name", "holding", "why"),
     [("memory", {"causal-memory", "causal"}, ""),
      ("convergence", {"causal-convergence", "causal"},
-      "the first read nothing from z, missing the write of the second"),
-     ("neither", set(), "read the value of the second although the first was visible to it")],
+      "the first operation read nothing from z, and so did not see the write of the second"),
+     ("neither", set(), "which causally follows the first, read the value of the second")],
 )  # fmt: skip
 def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
     sessions = Sessions(of_registers(*CAUSAL[name]).pairs(), keyed=True)
@@ -143,8 +143,8 @@ def test_causal_models_differ(name: str, holding: set[str], why: str) -> None:
 @pytest.mark.parametrize(
     ("operations", "why", "shown"),
     [
-        (CAUSAL["neither"], "and client 2's [r x 1] (event 10) read the value of the second "
-         "although the first was visible to it", [0, 2, 4, 6, 10]),
+        (CAUSAL["neither"], "and client 2's [r x 1] (event 10), which causally follows the first, "
+         "read the value of the second", [0, 2, 4, 6, 10]),
         ([(0, "write", "x", 1), (0, "write", "y", 1), (1, "read", "y", 1), (1, "read", "x", None)],
          "client 1 (event 6) read nothing from x, which client 0 (event 0) set to 1; ",
          [0, 2, 4, 6]),

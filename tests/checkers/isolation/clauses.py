@@ -121,13 +121,14 @@ class Clauses:
             return _precedes(one, other, in_process=True)
         if key != other_key:
             return False
-        if reason.startswith(("the first wrote the ", "the second ")):
+        if reason.startswith(("the first operation wrote the ", "the second ")):
             return bool(one.wrote(key)) and _read(other, key, first)
-        if reason.endswith(", missing the write of the second"):
+        if reason.endswith(", and so did not see the write of the second"):
             return _list(one, key, second, other)
         if not (one.wrote(key) and other.wrote(key)):
             return False
-        if match := re.match(f"both wrote {key}, and {OPERATION} read the value of the", reason):
+        pattern = f"both operations wrote {key}, and {OPERATION}, which causally follows the first"
+        if match := re.match(pattern, reason):
             return _read(self.at(match[1]), key, second)
         return self.anybody(lambda seen: _has_order(seen, first, second), key)
 

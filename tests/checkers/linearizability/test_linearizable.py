@@ -436,7 +436,7 @@ def test_a_violation_outranks_keys_that_were_not_decided() -> None:
     small = Budget(configurations=1)
     undecided = check(history(*hard), Register(), independent=True, budget=small)
     assert undecided.valid == "unknown"
-    assert "1 of 1 keys were not decided" in undecided.why
+    assert "not decided for 1 of 1 key:" in undecided.why
     verdict = check(history(*hard, *easy), Register(), independent=True, budget=small)
     assert verdict.valid is False
     assert verdict.evidence["undecided_keys"] == ["hard"]

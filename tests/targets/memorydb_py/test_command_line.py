@@ -38,7 +38,7 @@ INVALID = {
     "node --name n1 --listen 127.0.0.1:1 --option nosuch=1": (
         "nosuch: unknown option for a memorydb node; choose from: lease-ms"
     ),
-    "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "also list this log replica, az9",
+    "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "the one being started, az9",
     "az --name az1 --listen nowhere": "expected HOST:PORT",
 }
 

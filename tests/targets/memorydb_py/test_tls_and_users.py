@@ -67,7 +67,7 @@ def test_only_clients_with_a_certificate_and_a_user_get_in(files, tmp_path):
         ("--tls-cert {cert}", "certificates and the private key"),
         ("--tls-cert {users} --tls-key {key}", "expected PEM"),
         ("--tls-cert {cert} --tls-key none", "none: No such file"),
-        ("--acl-file {cert}", "cert: line 1: give `user NAME RULE ...`"),
+        ("--acl-file {cert}", "cert: line 1: expected a line of the form `user NAME RULE ...`"),
         ("--acl-file /dev/null --listen 0.0.0.0:7001", "--password-file is required"),
     ],
 )

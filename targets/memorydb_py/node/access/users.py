@@ -153,7 +153,9 @@ class Users(dict[bytes, User]):
     def _read(self, words: Sequence[bytes], *, unique: bool) -> None:
         if words and not words[0].startswith(b"#"):
             if words[0] != b"user" or len(words) < 2:
-                raise ValueError("give `user NAME RULE ...`, as ACL LIST does")
+                raise ValueError(
+                    "expected a line of the form `user NAME RULE ...`, as ACL LIST prints"
+                )
             if unique and words[1] in self._in_file:
                 raise ValueError(f"Duplicate user '{printable(words[1])}'")
             self._in_file.add(words[1])
@@ -164,7 +166,9 @@ class Users(dict[bytes, User]):
         remains is changed in place, so its connections follow the new rules."""
         loaded = Users(self._table, password, file, unique=True)
         if loaded.are_open and not may_be_open:
-            raise ValueError("other machines reach this node: the default user needs a password")
+            raise ValueError(
+                "the default user needs a password, because other machines can connect to this node"
+            )
         for name in [name for name in self if name not in loaded]:
             del self[name]
         for name, user in loaded.items():

@@ -260,7 +260,7 @@ def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
             await talk.ask(("PUBLISH", "c", b"x" * 1_000_000))
         assert len(node.sessions) == 1, "messages that nobody reads count"
         wrong = await talk.ask(("CONFIG", "SET", limit, "normal 3mb"))
-        assert "give groups of a class" in str(wrong)
+        assert "expected four values for each client class" in str(wrong)
 
     Shards(4).run(scenario)
 
