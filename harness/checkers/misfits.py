@@ -65,7 +65,11 @@ def first_misfit(
                 if after is not INCONSISTENT:
                     states[key] = after
         except UNFIT as e:
-            why = f"its value has no field {e}" if isinstance(e, KeyError) else str(e)
+            why = (
+                f"its value has no field {e}, which this model requires"
+                if isinstance(e, KeyError)
+                else str(e)
+            )
             index = pair.invoke.index
             return Misfit(index, f"operation {index}, {f} {told(value)}: {why}")
     return None

@@ -115,16 +115,21 @@ if TYPE_CHECKING:
 @click.option(
     "--nil-is-a-value",
     is_flag=True,
-    help="In EDN and JSON files, treat a read that returned nil as having observed nil.  "
-    "[default: ignore such reads]",
+    help=(
+        "In EDN and JSON files, check a read that returned nil like any other read, with nil as "
+        "its value.  [default: ignore such reads]"
+    ),
 )
 @click.option(
     "--differed",
     type=click.Choice(["observe", "ignore"]),
     default="ignore",
     show_default=True,
-    help="How to treat a compare-and-set that failed without an error. `observe`: it proves that "
-    "the value differed from the expected one. `ignore`: it proves nothing.",
+    help=(
+        "How to treat a compare-and-set that failed without an error. With `observe`, the failure "
+        "counts as a read which showed that the value differed from the expected one. With "
+        "`ignore`, the operation is left out of the check."
+    ),
 )
 @click.option(
     "--seconds",
@@ -139,8 +144,10 @@ if TYPE_CHECKING:
     type=click.IntRange(min=1),
     default=None,
     metavar="MB",
-    help="Additional memory that checking each file may use. Requires --model.  [default: 1024 "
-    "for the states searched]",
+    help=(
+        "Additional memory that checking each file may use. Requires --model.  [default: 1024 MB, "
+        "counting only the states that the linearizability search stores]"
+    ),
 )
 @click.option(
     "--explain",

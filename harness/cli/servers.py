@@ -59,7 +59,9 @@ PASSWORD = click.option(
 TLS = click.option(
     "--tls",
     is_flag=True,
-    help="Connect with TLS. This also applies to your application's connections.",
+    help=(
+        "Connect with TLS. With --application or --driver, your program's connections use TLS too."
+    ),
 )
 TLS_CA = click.option("--tls-ca", default=None, metavar="FILE", help="CA certificates to trust.")
 TLS_CERT = click.option(

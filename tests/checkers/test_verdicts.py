@@ -160,7 +160,7 @@ def test_a_run_that_did_not_try_enough_says_so_once() -> None:
         "only 2 read operations succeeded (a verdict needs 3), no write operation succeeded (a "
         "verdict needs 1)"
     )
-    assert why.count("no more were attempted") == 1
+    assert why.count("no more operations were attempted") == 1
 
 
 def test_what_was_measured_instead_of_an_effect_is_told() -> None:

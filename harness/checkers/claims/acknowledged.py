@@ -87,8 +87,8 @@ class AcknowledgedOnly:
         history = History(op for op in kept if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
         why = (
-            f"ignoring {counted(exposed, 'reply', 'replies')} that may depend on unacknowledged "
-            "writes: "
+            f"ignoring {counted(exposed, 'reply', 'replies')} that may depend on writes which the "
+            "write concern had not confirmed: "
         )
         return replace(
             verdict,

@@ -183,7 +183,7 @@ def why_no_more(pairs: Sequence[Pair]) -> str:
         if p.type != "ok"
     ]
     if not reasons:
-        return "no more were attempted; increase --time-limit or --rate"
+        return "no more operations were attempted; increase --time-limit or --rate"
     alike = Counter(_NUMBER.sub("0", reason) for reason in reasons)
     most, count = alike.most_common(1)[0]
     example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == most)

@@ -37,7 +37,12 @@ def doubted(
     """Return the verdicts with those about data that something else may explain as unknown."""
     return {
         name: structs.replace(
-            v, valid=UNKNOWN, why=f"{why}, which may explain this anomaly: {v.why}"
+            v,
+            valid=UNKNOWN,
+            why=(
+                f"{why}, which may explain this anomaly, so it does not count as a violation: "
+                f"{v.why}"
+            ),
         )
         if name in about_data and v.valid is False
         else v
