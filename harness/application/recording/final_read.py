@@ -4,8 +4,9 @@ An application rarely reads what it wrote before a failover, so a loss would go 
 read produces ordinary frames, which are interpreted and checked like the application's own.
 
 It reads each key's type, value and TTL, the TTLs of hash fields, a stream's last id, consumer
-groups, consumers and pending entries, and the function libraries. A key of a module's type has no
-known read command, so only its type is read, and the checker reports the key as unchecked.
+groups, consumers and pending entries, an array's insert position, a vector set's vectors and
+attributes, and the function libraries. A key of another module's type has no known read command, so
+only its type is read, and the checker reports the key as unchecked.
 
 Key names come from the recording, because missing keys matter most. Where scripts have computed key
 names, KEYS adds those that exist.
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import IO, Any, Final
 
@@ -43,9 +44,11 @@ _VALUE_READS: Final[Mapping[bytes, Words]] = {
     b"+set\r\n": (b"SMEMBERS",),
     b"+zset\r\n": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
     b"+stream\r\n": (b"XRANGE", b"-", b"+"),
+    b"+array\r\n": (b"ARSCAN", b"0", b"%d" % (2**64 - 2)),
+    b"+vectorset\r\n": (b"VRANGE", b"-", b"+"),
 }
 # A server without one of these commands is read without it.
-_OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION"})
+_OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
 _UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
 
 
@@ -78,7 +81,9 @@ def read_all(
     return refused
 
 
-def _next_reads(key: bytes, command: Words, reply: bytes) -> Iterator[Words]:
+def _next_reads(
+    key: bytes, command: Words, reply: bytes, unsupported: Container[bytes]
+) -> Iterator[Words]:
     """Yield the commands that read the state which a successful reply has revealed."""
     if command[0] == b"TYPE" and reply in _VALUE_READS:
         name, *arguments = _VALUE_READS[reply]
@@ -87,6 +92,18 @@ def _next_reads(key: bytes, command: Words, reply: bytes) -> Iterator[Words]:
         if name == b"XRANGE":
             yield b"XINFO", b"STREAM", key
             yield b"XINFO", b"GROUPS", key
+        elif name == b"ARSCAN":
+            yield b"ARNEXT", key
+        elif name == b"VRANGE":
+            yield b"VCARD", key
+    elif command[0] == b"VCARD" and b"VRANGE" in unsupported:  # before Redis 8.4
+        if type(count := reply_of(reply)) is int:
+            yield b"VRANDMEMBER", key, b"%d" % count
+    elif command[0] in (b"VRANGE", b"VRANDMEMBER"):
+        for element in _array(reply_of(reply)):
+            if type(element) is bytes:
+                yield b"VEMB", key, element
+                yield b"VGETATTR", key, element
     elif command[0] == b"HGETALL":
         fields = [field for field in _array(reply_of(reply))[::2] if type(field) is bytes]
         for first in range(0, len(fields), FIELDS_AT_ONCE):
@@ -157,7 +174,8 @@ class _Reader:
             more: list[Read] = []
             for (key, command), reply in zip(some, replies, strict=True):
                 if not _is_error(reply):
-                    more += [(key, each) for each in _next_reads(key, command, reply)]
+                    following = _next_reads(key, command, reply, self._unsupported)
+                    more += [(key, each) for each in following]
                 elif _is_unsupported(command, reply):
                     self._unsupported.add(command[0])
                 else:

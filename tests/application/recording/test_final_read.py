@@ -126,6 +126,23 @@ def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
     ]  # fmt: skip
 
 
+@pytest.mark.parametrize("listing", ["VRANGE v - +", "VRANDMEMBER v 1"])
+def test_arrays_and_vector_sets_are_read(listing: str) -> None:
+    replies = {
+        (b"TYPE", b"a"): b"+array\r\n",
+        (b"TYPE", b"v"): b"+vectorset\r\n",
+        (b"VCARD", b"v"): b":1\r\n",
+        (b"VRANGE", b"v"): b"-ERR unknown command\r\n",
+    }
+    replies[listing.split()[0].encode(), b"v"] = pack([b"e"])
+    asked, refused = read_from(lambda words: replies.get(words[:2], b"+OK\r\n"), [b"a", b"v"])
+    assert refused == {}
+    assert set(asked) == {
+        "TYPE a", "ARSCAN a 0 18446744073709551614", "ARNEXT a", "PTTL a",
+        "TYPE v", listing, "VCARD v", "VEMB v e", "VGETATTR v e", "PTTL v",
+    }  # fmt: skip
+
+
 def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
     sent: list[bytes] = []
 
