@@ -103,14 +103,15 @@ def _bits_of(value: bytes, span: _Span) -> int:
 
 def _check_span(call: Call, words: Command) -> None:
     """Check the arguments of BITCOUNT after the key, which newer servers do before they look for
-    the key."""
+    the key. Older ones check the unit last, and not at all for a reversed negative range."""
     fewest = 1 if call.version.since(valkey=(8, 0)) else 2
     most = 3 if call.version.since((7, 0), (0, 0)) else 2
     if words and not fewest <= len(words) <= most:
         raise BadSyntax
     for word in words[:2]:
         integer(word)
-    if len(words) == 3 and words[2].upper() not in (b"BIT", b"BYTE"):
+    checks_unit = len(words) == 3 and call.version.since((7, 4), (8, 0))
+    if checks_unit and words[2].upper() not in (b"BIT", b"BYTE"):
         raise BadSyntax
 
 

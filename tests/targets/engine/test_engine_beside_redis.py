@@ -279,12 +279,13 @@ EDGES = [
     "ZADD g 0.5 west -inf at180 -inf too", "GEOPOS g at180 west", "GEODIST g at180 west",
     "GEORADIUSBYMEMBER_RO g at180 10 KM DESC", "GEORADIUSBYMEMBER_RO g west 10 KM DESC",
     "ZADD z -0 a", "ZSCORE z a", "ZINTERSTORE z 1 z WEIGHTS -2", "ZRANGE z 0 -1 WITHSCORES",
+    "SET k 12", "BITCOUNT k -2 -100 x", "BITCOUNT k -100 -2 x", "BITCOUNT k -2 -100 BIT x",
 ]  # fmt: skip
 
 
 @pytest.mark.real
 @pytest.mark.smoke
-def test_odd_scores_are_answered_as_by_redis(redis: Redis) -> None:
+def test_edge_cases_get_the_replies_of_redis(redis: Redis) -> None:
     state = State()
     for command in EDGES:
         expected = redis.call(*command.split())
