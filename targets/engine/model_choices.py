@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import random
+from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from targets.engine.model_replies import COUNTING, capitals
-from targets.engine.resp import BadSyntax, Command, Error
+from targets.engine.execution import Call
+from targets.engine.model_protocol import Keyspace, Sent
+from targets.engine.model_replies import (
+    COUNTING,
+    SEARCHES,
+    capitals,
+    in_any_order,
+    is_error,
+    is_shortened,
+)
+from targets.engine.protocol import Context
+from targets.engine.resp import BadSyntax, Error
 from targets.engine.state import State
-from targets.engine.streams import add_options
 from targets.engine.syntax import RANDOM
-from targets.engine.values import SortedSet
-from targets.engine.version import Version
+from targets.engine.values import Set, SortedSet
 from targets.engine.words import bytes_of
 
 # Commands whose replies, or effects, depend on the server, on chance, or on the time.
@@ -42,7 +51,6 @@ _CHOSEN_WITH: Final[Mapping[str, frozenset[str]]] = {
 _BY_LEX: Final = frozenset(
     {"ZLEXCOUNT", "ZRANGE", "ZRANGEBYLEX", "ZRANGESTORE", "ZREMRANGEBYLEX", "ZREVRANGEBYLEX"}
 )
-MAY_BE_CHOSEN: Final = frozenset({*_CHOSEN, *_CHOSEN_WITH})
 # Commands that write only the first key that they name, and those that write only the second.
 _WRITING_FIRST: Final = frozenset(
     {"BITOP", "GEOSEARCHSTORE", "SDIFFSTORE", "SINTERSTORE", "SUNIONSTORE", "ZDIFFSTORE",
@@ -66,10 +74,10 @@ _OF_VALUES: Final = (
     "ERR asked M value", "ERR syntax error, LIMIT", "ERR GT, LT, and/or NX", "ERR exactly one of",
 )  # fmt: skip
 _ARITHMETIC: Final = frozenset({"DECR", "DECRBY", "INCR", "INCRBY", "INCRBYFLOAT"})
-_ALL_OPTIONS: Final = State(version=Version("redis", (99, 0)))
+_NO_CHANCE: Final = random.Random(0)
 
 
-def is_chosen(name: str, words: Any) -> bool:
+def _is_chosen(name: str, words: Any) -> bool:
     """Return whether a server may choose what a command returns, or does, for some data.
     `Keyspace` follows most of these commands all the same, with the help of their replies."""
     if name in _CHOSEN:
@@ -80,7 +88,7 @@ def is_chosen(name: str, words: Any) -> bool:
 
 def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) -> bool:
     """Return whether the data in a state determine a command's reply and effect."""
-    if name == "RESTORE" or not is_chosen(name, words):
+    if name == "RESTORE" or not _is_chosen(name, words):
         return True
     if name in _BY_LEX:  # the order is defined if all scores are equal
         value = state.values.get(keys[-1])
@@ -122,9 +130,55 @@ def _is_of_counter(name: str, reply: Error) -> bool:
     return name == "INCREX" and not isinstance(reply, BadSyntax)
 
 
-def id_at(command: Command) -> int:
-    """Return the index of the id in XADD; the last index if the options are not understood."""
-    try:
-        return min(add_options(_ALL_OPTIONS, command, adding=True).at, len(command) - 1)
-    except Error:
-        return len(command) - 1
+def _unless_chosen(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute a command that leaves a choice to the server for some options or data."""
+    if not is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state):
+        return keyspace.skip(sent)
+    return keyspace.check(sent, in_any_order if sent.entry.name in SEARCHES else None)
+
+
+def _bitfield(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
+    but its replicas do not."""
+    before: Any = keyspace.state.values.get(sent.keys[0], b"")
+    right = keyspace.check(sent)
+    after: Any = keyspace.state.values.get(sent.keys[0], b"")
+    failed = not sent.known or (isinstance(sent.seen, tuple) and None in sent.seen)
+    if right and failed and len(after) > len(before) and "FAIL" in capitals(sent.words):
+        return keyspace.skip(sent)
+    return right
+
+
+def _popped(keyspace: Keyspace, sent: Sent) -> bool:
+    """Take those members from a set that SPOP has returned."""
+    command, seen = sent.command, sent.seen
+    held: Any = keyspace.state.values.get(command[1]) or ()
+    plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
+    if not plain:
+        return keyspace.skip(sent)
+    wanted = 1 if len(command) == 2 else int(command[2])
+    has_no_choice = not sent.known and not 0 < wanted < len(held)
+    if is_error(seen) or type(held) is not Set or has_no_choice:
+        return keyspace.check(sent)
+    taken = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
+    if not all(type(member) is str for member in taken):
+        return False
+    if (held and not sent.known) or any(map(is_shortened, taken)):
+        keyspace.forget(sent.keys, sent.entry.name)
+    if not sent.known or command[1] in keyspace.unknown:
+        return True
+    members = {member.encode("latin-1", "replace") for member in taken}
+    if len(members) != min(len(held), wanted) or not all(m in held for m in members):
+        return False
+    if members:
+        call = Call(keyspace.state, keyspace.commands, Context(sent.called, _NO_CHANCE))
+        call.run((b"SREM", command[1], *members))
+        keyspace.wrote(call.writes, 0)
+    return True
+
+
+CHOICE_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **dict.fromkeys([*_CHOSEN, *_CHOSEN_WITH], _unless_chosen),
+    "BITFIELD": _bitfield,
+    "SPOP": _popped,
+}

@@ -13,6 +13,7 @@ from typing import Any, Final
 from targets.engine import model_arrays, model_vectors
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call, Commands
+from targets.engine.model_choices import CHOICE_RULES
 from targets.engine.model_expiry import EXPIRY_RULES
 from targets.engine.model_options import OPTION_RULES
 from targets.engine.model_protocol import Keyspace, Sent
@@ -49,6 +50,7 @@ def modelled_commands(version: Version) -> Commands:
 
 
 COMMAND_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **CHOICE_RULES,
     **OPTION_RULES,
     **EXPIRY_RULES,
     **STREAM_RULES,

@@ -18,11 +18,9 @@ from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, copied
-from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all, unnoticed
+from targets.engine.model_changes import unnoticed
 from targets.engine.model_choices import (
-    MAY_BE_CHOSEN,
     destinations,
-    is_determined,
     rejects_arguments,
 )
 from targets.engine.model_commands import COMMAND_RULES, modelled_commands
@@ -31,18 +29,16 @@ from targets.engine.model_listings import LISTINGS, differences
 from targets.engine.model_protocol import NEVER_MS, Sent
 from targets.engine.model_replies import (
     COUNTING,
-    SEARCHES,
     agrees,
-    capitals,
-    in_any_order,
     is_error,
     reply_of,
 )
+from targets.engine.model_unknown_keys import run_on_unknown_keys
 from targets.engine.protocol import Context
 from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State
 from targets.engine.table import find
-from targets.engine.values import Hash, Set, Value
+from targets.engine.values import Hash, Value
 from targets.engine.version import Version
 from targets.engine.words import bytes_of
 
@@ -51,10 +47,6 @@ WATCH: Final = "WATCH"
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 # Codes of errors that depend on the data alone: with any other one a server may refuse anything.
 _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
-# What fixes a key whole, whatever it held: the key is as after this command on an absent one.
-_FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
-_BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
-_SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
 _NO_CHANCE: Final = random.Random(0)
 Keys = Collection[bytes]
 Times = tuple[int, int | None]  # of the call and of the reply, in Unix milliseconds
@@ -118,7 +110,7 @@ class Keyspace:
         self.shared = False
         self.strangers = False
         self.commands = modelled_commands(version)
-        self._fields_expire = version.since((7, 4), (9, 0))
+        self.fields_expire = version.since((7, 4), (9, 0))
         self._shortest = version.since((7, 2), (7, 2))
         self.slack_ms = slack_ms
 
@@ -201,9 +193,9 @@ class Keyspace:
         gone = list(self.state.values)
         self.state.clear()
         self.unknown.clear()
-        self._break(gone)
+        self.break_watches(gone)
 
-    # --- going back
+    # --- listings
 
     def listed(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
         """Return (key, whether a listing has it) for keys that it should not have, or should."""
@@ -232,6 +224,8 @@ class Keyspace:
         )
         others = len({key for key in unsure if key not in values} | self.unknown)
         return least <= seen <= len(values) + others + self.lapsed
+
+    # --- saving and restoring keys
 
     def copy(self, key: bytes) -> Copy:
         """Return what a key holds, to be put back."""
@@ -286,19 +280,19 @@ class Keyspace:
             self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
         sent = Sent(entry, command, words, keys, seen, known, *times)
         if self.unknown and not self.unknown.isdisjoint(keys):
-            return self._learnt(sent)
-        if self._fields_expire:
+            return run_on_unknown_keys(self, sent)
+        if self.fields_expire:
             for key in keys:
                 if has_due_fields(self.state.values.get(key), sent):
                     return run_with_due_fields(self, sent)
-        rule = _RULES.get(entry.name)
+        rule = COMMAND_RULES.get(entry.name)
         return self.check(sent) if rule is None else rule(self, sent)
 
     def follow(self, sent: Sent) -> bool:
         """Execute a command by its rule, once its keys' expired fields are dealt with."""
         if not self.unknown.isdisjoint(sent.keys):
-            return self._learnt(sent)
-        return _RULES.get(sent.entry.name, Keyspace.check)(self, sent)
+            return run_on_unknown_keys(self, sent)
+        return COMMAND_RULES.get(sent.entry.name, Keyspace.check)(self, sent)
 
     def apply(self, command: Command, times: Times) -> None:
         """Execute a command of a script without knowing its reply."""
@@ -352,87 +346,10 @@ class Keyspace:
             return agrees(name, expected, seen, spread)
         return matches(expected, seen)
 
-    def _unless_chosen(self, sent: Sent) -> bool:
-        """Execute a command that leaves a choice to the server for some options or data."""
-        if not is_determined(sent.entry.name, sent.words, sent.keys, self.state):
-            return self.skip(sent)
-        return self.check(sent, in_any_order if sent.entry.name in SEARCHES else None)
-
-    def _bitfield(self, sent: Sent) -> bool:
-        """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
-        but its replicas do not."""
-        before: Any = self.state.values.get(sent.keys[0], b"")
-        right = self.check(sent)
-        after: Any = self.state.values.get(sent.keys[0], b"")
-        failed = not sent.known or (isinstance(sent.seen, tuple) and None in sent.seen)
-        if right and failed and len(after) > len(before) and "FAIL" in capitals(sent.words):
-            return self.skip(sent)
-        return right
-
     def shown(self, words: Any, reply: Any) -> Any:
         if isinstance(reply, Deadline):
             reply = int(reply)
         return reply_of(words, to_resp2(reply, shortest=self._shortest))
-
-    def _popped(self, sent: Sent) -> bool:
-        """Take those members from a set that SPOP has returned."""
-        command, seen = sent.command, sent.seen
-        held: Any = self.state.values.get(command[1]) or ()
-        plain = len(command) == 2 or (len(command) == 3 and command[2].isdigit())
-        if not plain:
-            return self.skip(sent)
-        wanted = 1 if len(command) == 2 else int(command[2])
-        has_no_choice = not sent.known and not 0 < wanted < len(held)
-        if is_error(seen) or type(held) is not Set or has_no_choice:
-            return self.check(sent)
-        taken = seen if isinstance(seen, tuple) else () if seen is None else (seen,)
-        if not all(type(member) is str for member in taken):
-            return False
-        if (held and not sent.known) or any(map(_is_short_for_more, taken)):
-            self.forget(sent.keys, sent.entry.name)
-        if not sent.known or command[1] in self.unknown:
-            return True
-        members = {member.encode("latin-1", "replace") for member in taken}
-        if len(members) != min(len(held), wanted) or not all(m in held for m in members):
-            return False
-        if members:
-            call = Call(self.state, self.commands, Context(sent.called, _NO_CHANCE))
-            call.run((b"SREM", command[1], *members))
-            self.wrote(call.writes, 0)
-        return True
-
-    # --- keys of unknown value
-
-    def _learnt(self, sent: Sent) -> bool:
-        """Note what a command tells of keys that may hold anything."""
-        name, keys, seen = sent.entry.name, sent.keys, sent.seen
-        if _fixes(sent):
-            held = sum(key in self.state.values for key in set(keys))
-            unknown = self.unknown.intersection(keys)
-            self.unknown -= unknown
-            self.written.update(keys)
-            if sent.known and deleted_all(name, seen, held, len(unknown)):
-                self._break(unknown)
-            return self.check(sent._replace(known=False))
-        made = _made_by(name, sent.command, seen) if sent.known else None
-        if name == "HGETALL" and self._fields_expire:
-            return True  # it shows neither the fields' TTLs nor whether expired fields remain
-        if made is None:
-            if sent.entry.write and not is_error(seen):
-                self.forget(destinations(name, keys), self._reason(keys))
-            return True
-        self.unknown.difference_update(keys)
-        if made:
-            Call(self.state, self.commands, Context(sent.called, _NO_CHANCE)).run(made)
-            self.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
-        self.written.update(keys)
-        if sent.entry.write:
-            self._break(keys)
-        return True
-
-    def _reason(self, keys: Keys) -> str:
-        """Return the command that has made one of some keys unknown, if it is recorded."""
-        return next((self.reasons[k] for k in keys if k in self.unknown and k in self.reasons), "")
 
     # --- what has changed
 
@@ -444,15 +361,15 @@ class Keyspace:
             if end is not None and type(end) is not Deadline:
                 slack = self.slack_ms
                 ends[key] = Deadline.of(end - slack, end + lasted + slack)
-            if self._fields_expire and type(value := self.state.values.get(key)) is Hash:
+            if self.fields_expire and type(value := self.state.values.get(key)) is Hash:
                 for field, end in value.ends.items():
                     if type(end) is not Deadline:
                         slack = self.slack_ms
                         value.ends[field] = Deadline.of(end - slack, end + lasted + slack)
         self.written.update(keys)
-        self._break([key for key in keys if key not in same] if same else keys)
+        self.break_watches([key for key in keys if key not in same] if same else keys)
 
-    def _break(self, keys: Collection[bytes]) -> None:
+    def break_watches(self, keys: Collection[bytes]) -> None:
         """Note that some keys have surely changed for who watches them."""
         if self.watches:
             for number in [n for n, its in self.watches.items() if not its.isdisjoint(keys)]:
@@ -462,57 +379,3 @@ class Keyspace:
     def spread(self, keys: Keys) -> int:
         ends = [self.state.expires.get(key) for key in keys]
         return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)
-
-
-_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
-    **dict.fromkeys(MAY_BE_CHOSEN, Keyspace._unless_chosen),
-    "BITFIELD": Keyspace._bitfield,
-    "SPOP": Keyspace._popped,
-    **COMMAND_RULES,
-}
-
-
-def _fixes(sent: Sent) -> bool:
-    """Return whether a command has fixed its keys whole, whatever they held."""
-    if is_error(sent.seen):
-        return False
-    if sent.entry.name == "SETNX":
-        return bool(sent.known and sent.seen == 1)
-    conditions = _BY_OLD_VALUE & capitals(sent.words[3:])
-    was_absent = conditions == {"NX"} and sent.known and sent.seen == "OK"
-    return sent.entry.name in _FIXING and (not conditions or was_absent)
-
-
-def _is_short_for_more(text: str) -> bool:
-    """Return whether a text in a reply is the beginning of a longer one: see `shortened`."""
-    return "…" in text  # elsewhere each character is a byte
-
-
-def _made_by(name: str, command: tuple[bytes, ...], seen: Any) -> tuple[bytes, ...] | None:
-    """Return the command that makes a key what a reply has shown of it whole, () if it is absent;
-    None if the reply does not tell. A long text is not shown whole."""
-    if len(command) < 2 or is_error(seen):
-        return None
-    key = command[1]
-    if name == "TYPE":
-        return () if seen == "none" else None
-    if name in EMPTY_IF_ABSENT:
-        return () if seen == 0 and len(command) == 2 else None
-    if name == "GET" and seen is None:
-        return ()
-    if name in _SUMS:
-        return b"SET", key, str(seen).encode()
-    shown = (seen,) if name == "GET" else seen
-    if not isinstance(shown, tuple) or not all(type(s) is str for s in shown):
-        return None
-    if any(map(_is_short_for_more, shown)):
-        return None
-    content = [text.encode("latin-1", "replace") for text in shown]
-    if name == "GET":
-        return b"SET", key, *content
-    whole = {"SMEMBERS": b"SADD", "HGETALL": b"HSET"}.get(name)
-    if name == "LRANGE" and command[2:] == (b"0", b"-1"):
-        whole = b"RPUSH"
-    if whole is None:
-        return None
-    return (whole, key, *content) if content else ()

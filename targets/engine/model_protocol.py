@@ -34,7 +34,9 @@ class Keyspace(Protocol):
     state: State
     unknown: set[bytes]
     written: set[bytes]
+    reasons: dict[bytes, str]
     slack_ms: int
+    fields_expire: bool
 
     @property
     def commands(self) -> Mapping[bytes, CommandSpec[Any]]: ...
@@ -57,3 +59,5 @@ class Keyspace(Protocol):
     def forget(self, keys: Iterable[bytes], why: str = "") -> None: ...
 
     def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None: ...
+
+    def break_watches(self, keys: Collection[bytes]) -> None: ...

@@ -110,6 +110,11 @@ def is_error(made: Any) -> bool:
     )
 
 
+def is_shortened(text: str) -> bool:
+    """Return whether a text in a reply is the beginning of a longer one: see `shortened`."""
+    return "…" in text  # elsewhere each character is a byte
+
+
 def says_nothing(seen: Any) -> bool:
     if isinstance(seen, tuple | list):
         return all(map(says_nothing, seen))
