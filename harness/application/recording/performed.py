@@ -521,6 +521,9 @@ def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, s
     if error is None:
         return "ok", None, True
     code = error.partition(" ")[0]
+    is_refusal = code in _REFUSALS or error.startswith(_NOT_DONE)
+    if form == "script" and is_refusal and writes and exchange.traces:
+        return "info", error[:100], False  # the script wrote, so this may be its own error
     if error.startswith(_NOT_DONE):
         return "fail", error[:100], False
     if code in _RESULTS if form == "command" else form == "script" and code not in _REFUSALS:

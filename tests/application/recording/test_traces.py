@@ -149,6 +149,14 @@ def test_an_unanswered_script_affects_only_the_keys_of_its_trace(
     assert (False in server.verdicts()) if lost else server.verdicts() == {True}
 
 
+@pytest.mark.parametrize("error", ["BUSY try later", "NOPERM not yours", "ERR unknown command"])
+def test_a_script_that_wrote_was_not_refused_whatever_its_error(tmp_path, error):
+    server = Server(tmp_path)
+    server("EVAL", "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}", 1, "plain", error)
+    server("GET", "plain")
+    assert server.verdicts() == {True}
+
+
 def test_the_final_read_gets_the_keys_of_traces(tmp_path):
     server, asked = Server(tmp_path), []
     server("EVAL", STAMP, 1, "unused", "v")
