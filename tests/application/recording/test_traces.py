@@ -157,6 +157,19 @@ def test_a_script_that_wrote_was_not_refused_whatever_its_error(tmp_path, error)
     assert server.verdicts() == {True}
 
 
+@pytest.mark.parametrize("lost", [False, True])
+def test_an_unanswered_script_without_a_trace_matters_only_if_a_reply_needs_it(tmp_path, lost):
+    server = Server(tmp_path, observed=False)
+    server.unanswered(("EVAL", STAMP, 0, "v"), durable=False)
+    server("SET", "later", "1")
+    if lost:
+        server.state.drop(b"later")
+    server.read_all([b"plain", b"later"])
+    found = checked(server.tape)
+    assert bool(found["judged-keys"].evidence["unchecked"]) is lost
+    assert False not in {verdict.valid for verdict in found.values()}
+
+
 def test_the_final_read_gets_the_keys_of_traces(tmp_path):
     server, asked = Server(tmp_path), []
     server("EVAL", STAMP, 1, "unused", "v")
