@@ -6,6 +6,8 @@ The operations are examined only after a checker has failed.
 
 from __future__ import annotations
 
+from bisect import insort
+from collections import defaultdict
 from collections.abc import Hashable, Iterable
 from typing import Any, Final, NamedTuple
 
@@ -45,9 +47,14 @@ def first_misfit(
     Args:
         keyed: Values are [key, value].
         thorough: Also call the model's `validate`, if it has one, and apply each operation to the
-            state that earlier ones left, which finds values that can't be compared with others.
+            state that earlier ones left. If that finds nothing and the model has a `sort_key`,
+            return the first operation whose sort key can't be compared with an earlier one: a
+            checker also tries other orders and subsets, in which any two elements may meet.
     """
     states: dict[Hashable, Any] = {}
+    sorted_keys: dict[Hashable, list[Any]] = defaultdict(list)
+    incomparable: Misfit | None = None
+    sort_key = getattr(model, "sort_key", None) if thorough else None
     validate = getattr(model, "validate", None) if thorough else None
     for pair in pairs:
         if pair.type == "fail" or (keyed and pair.value is None):
@@ -65,11 +72,21 @@ def first_misfit(
                 if after is not INCONSISTENT:
                     states[key] = after
         except UNFIT as e:
-            why = (
-                f"its value has no field {e}, which this model requires"
-                if isinstance(e, KeyError)
-                else str(e)
-            )
-            index = pair.invoke.index
-            return Misfit(index, f"operation {index}, {f} {told(value)}: {why}")
-    return None
+            return _misfit(pair, value, e)
+        if sort_key is not None and incomparable is None:
+            try:
+                if (element := sort_key(f, value)) is not None:
+                    insort(sorted_keys[key], element)
+            except TypeError as e:
+                incomparable = _misfit(pair, value, e)
+    return incomparable
+
+
+def _misfit(pair: Pair, value: Any, error: Exception) -> Misfit:
+    why = (
+        f"its value has no field {error}, which this model requires"
+        if isinstance(error, KeyError)
+        else str(error)
+    )
+    index = pair.invoke.index
+    return Misfit(index, f"operation {index}, {pair.invoke.f} {told(value)}: {why}")

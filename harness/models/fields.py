@@ -135,6 +135,10 @@ class SortedSet(_Fields):
         if f == "add":
             require_number(value[1], "score")
 
+    def sort_key(self, f: str, value: Any) -> Any:
+        """Return the key by which the element that an operation adds is ordered, if it adds one."""
+        return (value[1], value[0]) if f == "add" else None
+
     def mentions(self, f: str, value: Any, known: bool) -> frozenset[Hashable]:
         if f == "pop-min":
             return frozenset({value[0]}) if known and value is not None else frozenset()

@@ -29,3 +29,7 @@ class PriorityQueue(Contents):
         if known and (state[0] if state else None) != value:
             return INCONSISTENT
         return state[1:]
+
+    def sort_key(self, f: str, value: Any) -> Any:
+        """Return the key by which the element that an operation adds is ordered, if it adds one."""
+        return (value,) if f == "insert" else None

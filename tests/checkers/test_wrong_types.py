@@ -147,6 +147,17 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
             "the length '2' is not a number",
         ),
         ("priority-queue", [("insert", 1), ("insert", "a")], "operation 2, insert a"),
+        # Elements that can't be compared, and that meet only in another order or outcome.
+        (
+            "priority-queue",
+            [("insert", 1), ("remove-min", None, 1), ("insert", "a"), ("remove-min", None, "b")],
+            "operation 4, insert a",
+        ),
+        (
+            "sorted-set",
+            [("add", ["b", 1]), ("add", [3, 1], [3, 1, False]), ("pop-min", None, ["b", 1])],
+            "operation 2, add [3 1 false]",
+        ),
     ],
 )
 def test_the_error_names_the_operation(
