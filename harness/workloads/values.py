@@ -196,7 +196,8 @@ def _offset(rng: random.Random) -> int:
 
 
 def _drawn(rng: random.Random, low: int, high: int) -> int:
-    """Return a length; each doubling is as likely as the others."""
+    """Return a length from `low` to `high`, both included. Each doubling of `low` is equally
+    likely; if `high` is such a doubling, that last range consists of `high` alone."""
     least = low << rng.randrange((high // low).bit_length())
     return rng.randint(least, min(2 * least, high))
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.clients import WrongReply
-from harness.workloads.values import PERIOD, Values
+from harness.workloads.values import BLOCK, PERIOD, Values
 from tests.support.exploration import amount, seeds
 
 VALUES = Values(seed=1)
@@ -65,8 +65,10 @@ def test_every_hundred_numbers_have_each_kind_of_payload_and_long_ones() -> None
         assert any("\r\n" in v for v in made)
         assert any(v.isascii() is False and _is_utf8(v) for v in made)
         assert any(not _is_utf8(v) for v in made)
-        assert any(1_000 <= len(v) < 8_000 for v in made)
-        assert any(8_000 <= len(v) <= 100_020 for v in made)
+        payloads = [len(v) - len(str(n)) for n, v in enumerate(made)]
+        *_, short, medium, long = sorted(payloads[:BLOCK])
+        assert 64 <= short <= 1_000 <= medium <= 8_000 <= long <= 100_000
+        assert all(1_000 <= max(payloads[n : n + BLOCK]) <= 8_000 for n in (BLOCK, 2 * BLOCK))
         assert sum(v.isdecimal() for v in made) > 180
 
 
