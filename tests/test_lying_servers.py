@@ -112,19 +112,31 @@ def test_the_same_model_without_a_lie_is_valid(tmp_path: Path, workload: str) ->
     assert results.valid is True, results.why
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    ("kind", "claim", "seconds"),
-    [(lying_engine.Diverges, "copies", 1), soak(lying_engine.DropsWrites, "linearizable", 8),
-     soak(lying_engine.ForgetsTimesToLive, "linearizable", 8),
-     soak(lying_engine.Miscounts, "linearizable", 8)],
-)  # fmt: skip
+    "kind", [lying_engine.DropsWrites, lying_engine.ForgetsTimesToLive, lying_engine.Miscounts]
+)
 def test_arbitrary_commands_find_an_engine_that_lies(
-    tmp_path: Path, kind: type[lying_engine.LyingEngine], claim: str, seconds: float, seed: int
+    tmp_path: Path, kind: type[lying_engine.LyingEngine], seed: int
 ) -> None:
     target = f"tests.extensions.lying_engine:Target{kind.__name__}"
-    run = judged(tmp_path, target, "commands", seconds, seed=seed)
-    assert (run.valid, run.claims[claim].valid) == (False, False), run.why
+    run = judged(tmp_path, target, "commands", 8, seed=seed)
+    assert (run.valid, run.claims["linearizable"].valid) == (False, False), run.why
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -> None:
+    """Replicas are compared at the end of a run, when generated commands may have overwritten or
+    deleted every string that differed. So the commands are scripted."""
+    plan = Plan(operations=(
+        PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SET", "h:{0}0", "a"], None]]),
+        PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),
+    ))  # fmt: skip
+    for engine, valid in (("LyingEngine", True), ("Diverges", False)):
+        target = f"tests.extensions.lying_engine:Target{engine}"
+        run = judged(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
+        assert (run.valid, run.claims["copies"].valid) == (valid, valid), run.why
 
 
 def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import pairwise
 from pathlib import Path
 
@@ -11,12 +12,14 @@ from harness import campaign
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
 from harness.history.sentences import did
+from harness.nemesis.turn import PartitionTurn
 from harness.points import listening
 from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from targets.memorydb_py.log.store import Store
-from targets.memorydb_py.node.lease import Lease
+from targets.memorydb_py.node.election import JITTER_MS
+from targets.memorydb_py.node.lease import MS, Lease
 from tests.support.exploration import seeds, soak
 from tests.support.fault_plans import plan_file
 
@@ -87,18 +90,39 @@ def test_a_storm_does_not_wait_long_for_a_primary_that_it_prevents(tmp_path: Pat
     assert healed_s() > 3
 
 
+def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Delay each `partition-turn` until the primary starts to renew its lease."""
+    start, inject = Lease._start, PartitionTurn.inject
+    waiting: list[asyncio.Event] = []
+
+    def start_and_notify(lease: Lease, now: int) -> None:
+        start(lease, now)
+        while waiting:
+            waiting.pop().set()
+
+    async def inject_at_renewal(*arguments):
+        waiting.append(renewing := asyncio.Event())
+        await renewing.wait()
+        return await inject(*arguments)
+
+    monkeypatch.setattr(Lease, "_start", start_and_notify)
+    monkeypatch.setattr(PartitionTurn, "inject", inject_at_renewal)
+
+
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """The bug extends the lease by the delay of the last reply. A renewal is sent about 100 ms
-    after the cut begins, and the lease ends 360 ms after that. TCP retransmits the reply within
-    200 ms of the turn, so it is at least 100 ms late and still arrives during the lease."""
-    turn = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
-                        arguments={"victim": "primary", "deaf_ms": 220})  # fmt: skip
-    given = {"plan": plan_file(tmp_path, turn), "time_limit_s": 1.8, "seed": seed,
-             "workload": "register", "keys": 20, "rate": 200, "concurrency": 80,
-             "options": {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}}  # fmt: skip
+    """The bug extends the lease by the delay of the last reply. The partition begins when a renewal
+    is sent and turns before the next one, which is due 150 ms later. So the last reply is at least
+    `deaf_ms` late, and the lease outlasts the backoff of the replicas with any jitter."""
+    deaf_ms, lease_ms, backoff_ms = 140, 600, 620
+    planned = PlannedFault(at_s=0.3, fault="partition-turn", until_s=1.8,
+                           arguments={"victim": "primary", "deaf_ms": deaf_ms})  # fmt: skip
+    options = {"lease-ms": str(lease_ms), "backoff-ms": str(backoff_ms), "drift-percent": "0"}
+    given = {"plan": plan_file(tmp_path, planned), "time_limit_s": 1.8, "seed": seed,
+             "options": options, "rate": 200}  # fmt: skip
+    turn_at_the_next_renewal(monkeypatch)
     right = judged(tmp_path, **given)
     assert right.results.valid is True, right.results.why
     began, _ = right.recorded.events.faults()[0]
@@ -113,7 +137,7 @@ def test_a_cut_that_turns_shows_a_lease_that_counts_from_its_answer(
 
     monkeypatch.setattr(Lease, "_extend", from_the_answer)
     wrong = judged(tmp_path, **given)
-    assert max(delays_ns) > 20_000_000, "no reply was later than backoff-ms minus lease-ms"
+    assert max(delays_ns) >= deaf_ms * MS > (backoff_ms - lease_ms + JITTER_MS) * MS
     assert wrong.results.claims["one-primary"].valid is False
 
 

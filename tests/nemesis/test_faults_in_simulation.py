@@ -12,7 +12,7 @@ from harness.environments.processes import Processes
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.damage import PLACES
-from harness.results import Run, plan_run
+from harness.results import Run
 from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
 from targets.memorydb_py.log import store
@@ -23,15 +23,13 @@ from tests.support.scripted import fault, operation, simulate
 SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
 
-def run(folder: Path, nemesis: str, seed: int) -> Judged:
-    # Power losses leave too little uptime for enough successful compare-and-sets of `register`.
-    clients = {"workload": "set"} if "power-all" in nemesis else {"keys": 20}
-    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, rate=100, **clients,
-                time_limit_s=3 + 2 * nemesis.count(","), interval_s=0.8, seed=seed,
-                options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
-    made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    return campaign.judge(made)
+# These faults have an effect only on a process with traffic. Other arguments are generated.
+ARGUMENTS = {"throttle": {"victim": "primary"}, "half-open": {"victim": "primary"}}
+# An operation every 20 ms: the clients take turns, and every seventh operation is a read.
+OPERATIONS = [
+    operation(n / 50, n % 10, *(("read", [0, None]) if n % 7 == 6 else ("add", [0, n])))
+    for n in range(190)
+]
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -59,11 +57,19 @@ def run(folder: Path, nemesis: str, seed: int) -> Judged:
 def test_the_reference_stands_it_and_it_has_effects(
     tmp_path: Path, nemesis: str, seed: int
 ) -> None:
-    judged = run(tmp_path, nemesis, seed)
+    """The plan leaves two seconds for recovery. After `power-all` that takes about 1.5 s: nodes
+    start before the host of the object store, and TCP retransmits their SYN after a second."""
+    faults = [
+        fault(name, 0.8 + 0.4 * n, 1.8, **ARGUMENTS.get(name, {}))
+        for n, name in enumerate(nemesis.split(","))
+    ]
+    judged = simulate(tmp_path, *faults, operations=OPERATIONS, workload="set", time_limit_s=3.8,
+                      seed=seed, options={"snapshots": "20", **SHORT_LEASE})  # fmt: skip
     assert judged.results.valid is True, judged.results.why
-    for name in nemesis.split(","):
-        effects = [e.what for _, e in judged.recorded.events.faults() if e is not None]
-        assert any(e.fault == name and e.effective for e in effects)
+    added = [p.invoke.time for p in judged.recorded.pairs if (p.invoke.f, p.type) == ("add", "ok")]
+    for _, (began, healed) in zip(faults, judged.recorded.events.faults(), strict=True):
+        assert healed.what.effective
+        assert min(added) < began.time < healed.time < max(added)
 
 
 @pytest.mark.parametrize("seed", seeds(1))

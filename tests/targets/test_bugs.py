@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from harness.campaign import Judged
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
@@ -17,7 +19,6 @@ from targets.bugs import Bug, Logged, Planted, plant
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB
 from targets.replicated.redis_model.bugs import BUGS as OF_REDIS_MODEL
 from tests.support.exploration import seeds
-from tests.support.fault_plans import plan_file
 from tests.support.scripted import AZS, NODES, fault, operation, partition, simulate
 
 EVERY = {**OF_MEMORYDB, **OF_REDIS_MODEL}
@@ -33,18 +34,35 @@ def test_a_bug_replaces_a_method_until_it_is_taken_out(bug: Bug) -> None:
     assert bug.about.endswith(".")
 
 
+# The primary is partitioned from the log, receives a write and a read of it, and is killed. Nothing
+# overwrites the key, so the final read shows whether the write was lost.
+CRASH = fault("cut-and-kill", 0.7, 1.0, victim="primary")
+UNCOMMITTED_WRITE = (
+    operation(0.1, 0, "write", [0, 1]),
+    operation(0.2, 1, "read", [0, None]),
+    operation(0.8, 0, "write", [0, 2]),
+    operation(0.85, 1, "read", [0, None]),
+)
+
+
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_write_that_was_answered_too_early_is_found_lost(tmp_path: Path, seed: int) -> None:
-    crash = fault("cut-and-kill", 0.7, 1.0, victim="primary")
-    given = {"time_limit_s": 2.5, "rate": 200, "keys": 0, "seed": seed}
-    results = simulate(tmp_path, crash, bug="reply-before-commit", **given).results
+    def outcomes_of_writes(judged: Judged) -> list[str]:
+        return [p.type for p in judged.recorded.pairs if p.invoke.f == "write"]
+
+    given = {"operations": UNCOMMITTED_WRITE, "time_limit_s": 2.5, "keys": 0, "seed": seed}
+    broken = simulate(tmp_path, CRASH, bug="reply-before-commit", **given)
+    assert outcomes_of_writes(broken) == ["ok", "ok"]
+    results = broken.results
     assert results.valid is False
     assert results.claims["linearizable"].valid is False
-    assert results.bug_hits > 50
+    assert results.claims["log-audit"].valid is False
+    assert results.bug_hits == 2
     assert any("the bug reply-before-commit was enabled" in text for text in results.warnings)
-    results = simulate(tmp_path, crash, **given).results
-    assert results.valid is True, results.why
-    assert results.bug_hits is None
+    correct = simulate(tmp_path, CRASH, **given)
+    assert outcomes_of_writes(correct) == ["ok", "info"]
+    assert correct.results.valid is True, correct.results.why
+    assert correct.results.bug_hits is None
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -131,10 +149,11 @@ def scripted_hunt(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Task:
     """A hunt for reads-not-held with one run, in which the primary is partitioned and killed."""
+    plan = tmp_path / "plan.json"
+    plan.write_bytes(msgspec.json.encode({"plan": [CRASH], "operations": UNCOMMITTED_WRITE}))
     spec = Spec(
         target="memorydb", environment="simulated", bug="reads-not-held", seed=request.param,
-        plan=plan_file(tmp_path, fault("cut-and-kill", 0.7, 1.0, victim="primary")),
-        time_limit_s=2.5, rate=200, keys=0, options={"lease-ms": "500", "backoff-ms": "800"},
+        plan=str(plan), time_limit_s=2.5, keys=0, options={"lease-ms": "500", "backoff-ms": "800"},
     )  # fmt: skip
     specs = [spec]
     monkeypatch.setattr(Draws, "next", lambda draws: specs.pop())
