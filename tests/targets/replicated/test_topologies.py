@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import time
 from collections.abc import Callable
@@ -17,16 +18,23 @@ from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
+from harness.nemesis.nemesis import Nemesis
 from harness.results import Run
+from harness.running import driving
 from harness.spec import Spec
 from harness.topology import slot_of
+from targets.replicated.sentinel import Sentinel
 from tests.conftest import require, server
+from tests.environments.whole_plan import interpret_whole_plan
 from tests.support import external_servers
 from tests.support.external_servers import addresses, ask
 from tests.test_runs import DURABLE, run
 
 pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}
+DOWN_AFTER = "down-after-milliseconds"
+# With the default of a second, Sentinels also replace a primary that a busy machine has stalled.
+LONG_TIMEOUT = {DOWN_AFTER: "30000"}
 
 
 def with_fault(
@@ -45,10 +53,40 @@ def primaries(recorded: Recorded, shard: str = "s1") -> list[str | None]:
     return [node for _, name, node in changes if name == shard]
 
 
-def test_sentinels_replace_a_killed_primary(nothing_left: Path) -> None:
+@pytest.fixture
+def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """Let the Sentinels fail over once per fault, however busy the machine is; return the options
+    that the target needs for that.
+
+    Their timeout is short only from the injection of a fault until they have replaced the primary.
+    The fault is not healed before that, and the clock of the plan stops meanwhile.
+    """
+    inject = Nemesis._inject
+
+    async def set_timeout(target: Sentinel, ms: str) -> None:
+        for sentinel in target.sentinels:
+            await target._ask(sentinel, "SENTINEL", "SET", target.watched_as, DOWN_AFTER, ms)
+
+    async def inject_until_failover(nemesis: Nemesis, name: str, arguments: dict):
+        target = nemesis._system.target
+        old = target.topology().primaries
+        injected = await inject(nemesis, name, arguments)
+        await set_timeout(target, "1000")
+        while target.topology().primaries == old:  # the nemesis has a timeout
+            await asyncio.sleep(0.02)
+        await set_timeout(target, LONG_TIMEOUT[DOWN_AFTER])
+        return injected
+
+    monkeypatch.setattr(Nemesis, "_inject", inject_until_failover)
+    monkeypatch.setattr(driving, "_interpret", interpret_whole_plan)
+    monkeypatch.setattr("targets.replicated.sentinel.ASK_S", 5.0)
+    return LONG_TIMEOUT
+
+
+def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: dict) -> None:
     results, recorded = with_fault(
-        nothing_left, "kill", {"victim": "primary"}, 6, target="sentinel", time_limit_s=6,
-        binary=str(server("valkey-9.1")), options=DURABLE,
+        nothing_left, "kill", {"victim": "primary"}, 4, target="sentinel", time_limit_s=4,
+        binary=str(server("valkey-9.1")), options=DURABLE | one_failover,
     )  # fmt: skip
     assert len(set(primaries(recorded))) == 2
     assert results.claims["copies"].valid is True, results.claims["copies"].why
@@ -57,14 +95,16 @@ def test_sentinels_replace_a_killed_primary(nothing_left: Path) -> None:
     assert found["lost"] < found["acknowledged"] / 4, "only what replicas did not have"
 
 
-def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(nothing_left: Path) -> None:
+def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(
+    nothing_left: Path, one_failover: dict
+) -> None:
     """The old primary goes on, and loses what it acknowledges until a Sentinel demotes it."""
     results, recorded = with_fault(
         nothing_left, "partition-primary",
         {"kind": "primary", "grudge": {
             "primary": ["replica 1", "replica 2"], "replica 1": ["primary"],
             "replica 2": ["primary"]}},
-        5, target="sentinel", time_limit_s=6, binary=str(server("redis-7.0")),
+        3, target="sentinel", time_limit_s=4, binary=str(server("redis-7.0")), options=one_failover,
     )  # fmt: skip
     assert primaries(recorded)[0] == "n1"
     assert len(set(primaries(recorded))) == 2
@@ -77,7 +117,7 @@ def test_clients_of_sentinels_stay_with_a_primary_that_is_cut_off(nothing_left: 
 def test_sentinel_failover_is_asked_for(nothing_left: Path) -> None:
     results, recorded = with_fault(
         nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
-        binary=str(server("redis-7.0")),
+        binary=str(server("redis-7.0")), options=LONG_TIMEOUT,
     )  # fmt: skip
     assert len(set(primaries(recorded))) == 2
     assert results.claims["coverage"].evidence["faults"]["failover"]["effective"] == 1
@@ -184,6 +224,8 @@ def test_wrong_options_are_refused(
 
 def test_sentinels_that_run_already_are_followed(nothing_left: Path) -> None:
     with external_servers.sentinels(nothing_left, server("redis-7.0")) as ports:
+        for port in ports:
+            ask(port, "SENTINEL", "SET", "own", DOWN_AFTER, LONG_TIMEOUT[DOWN_AFTER])
         results, recorded = with_fault(
             nothing_left, "server-failover", {"to": "replica 1"}, 4, target="sentinel",
             time_limit_s=5, environment="external", addresses=addresses(ports),
@@ -307,8 +349,7 @@ def test_binaries_of_unknown_nodes_are_refused(nothing_left: Path, given: str) -
 
 
 def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
-    # With the usual second, Sentinels may take the pause of the hand-over for a failure.
-    options = {"failover": "coordinated", "down-after-milliseconds": "5000"}
+    options = {"failover": "coordinated", **LONG_TIMEOUT}
     results, recorded = with_fault(
         nothing_left, "failover", {}, 4, target="sentinel", time_limit_s=6,
         binary=str(server("valkey-9.1")), options=options,
