@@ -55,6 +55,28 @@ class Terms:
         )
 
 
+class _ReportedRoles:
+    """The roles that nodes reported. They also show primaries to which no client was routed, such
+    as a stale primary, or one that was promoted long before the topology said so."""
+
+    def __init__(self, said: Sequence[NodeRole]) -> None:
+        self._by_node: dict[str, list[NodeRole]] = {}
+        for each in said:
+            self._by_node.setdefault(each.node, []).append(each)
+
+    def was_replica(self, node: str, begin: int, end: int) -> bool:
+        """Return whether no report suggests that a node was a primary between two times. While a
+        node did not answer, it may have had the role that it reported before or afterwards."""
+        reports = self._by_node.get(node, [])
+        first = bisect_right(reports, begin, key=lambda each: each.since) - 1
+        last = bisect_right(reports, end + MARGIN_NS, key=lambda each: each.since) - 1
+        while first > 0 and reports[first].role is None:
+            first -= 1
+        while 0 <= last < len(reports) - 1 and reports[last].role is None:
+            last += 1
+        return all(each.role != "primary" for each in reports[max(first, 0) : last + 1])
+
+
 def find_replicas(
     performed: Sequence[Performed],
     opened: Mapping[int, tuple[int, str]],
@@ -67,6 +89,7 @@ def find_replicas(
     their end. `said`: see `RolesSeen`. `since`: returns a time as one of the history. `refused`:
     returns whether a replica would have refused a script, whatever its data."""
     terms = Terms(primaries, _written(performed, since))
+    reported = _ReportedRoles(said)
     writers = {
         each.connection
         for each in performed
@@ -94,7 +117,9 @@ def find_replicas(
         if not each.writes:
             each.by_replica = True
         elif not refused(each):
-            if terms.may_have(each.node, called, returned):
+            if terms.may_have(each.node, called, returned) or not reported.was_replica(
+                each.node, called, returned
+            ):
                 each.f = "other"  # a script may have changed the primary's data, or read old ones
             else:
                 each.by_replica = True
