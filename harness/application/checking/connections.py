@@ -1,15 +1,16 @@
 """How an application's connections got over faults, and what its driver may have sent twice.
 
 Both are measured: a driver that waits for long, or repeats what it got no answer to, is not the
-database's fault. Whether a command was repeated is not known, either, as an application may well
-send the same twice: so only those count that came twice in the whole run.
+database's fault. A retry is only a suspicion, because an application may send the same write again
+on purpose.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from collections import deque
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any, Final
 
 import msgspec
 
@@ -122,34 +123,68 @@ class Interrupted:
         return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
 
 
+def _command(write: Pair) -> Hashable:
+    """Return a write as the application sent it, without the numbers that the recording adds."""
+    group, (recorded, *_) = write.invoke.value
+    database = group[0] if type(group) in (list, tuple) else 0
+    words = as_sent(recorded)
+    return database, freeze(words[2] if words[0] == "EXEC" else words)
+
+
+def _is_unanswered(write: Pair) -> bool:
+    """Return whether the application got no reply, even if the server sent one too late."""
+    return write.done is None or write.type == "info" or write.done.how == "unheard"
+
+
+def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
+    """Yield one operation per command. A command that may use any key is recorded once for each
+    group of keys."""
+    groups: dict[Hashable, Any] = {}
+    for p in writes:
+        if p.invoke.f == "other":
+            group, (words, *_) = p.invoke.value
+            if groups.setdefault((connection_of(p), p.invoke.time, freeze(words)), group) != group:
+                continue
+        yield p
+
+
+def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
+    """Yield each unanswered write with its retry, given all writes in order of invocation.
+
+    A retry is the next identical write on a connection that had not sent it before the unanswered
+    one. So connections that all keep sending the same write, as to a counter, do not count.
+    """
+    waiting: dict[Hashable, deque[Pair]] = {
+        _command(p): deque() for p in writes if _is_unanswered(p)
+    }
+    first_sent: dict[tuple[Hashable, int], int] = {}  # by command and connection
+    for p in _once_per_command(writes) if waiting else ():
+        command = _command(p)
+        unanswered = waiting.get(command)
+        if unanswered is None:
+            continue
+        since = first_sent.setdefault((command, connection_of(p)), p.invoke.index)
+        if unanswered and unanswered[0].invoke.index < since:
+            yield unanswered.popleft(), p
+        if _is_unanswered(p):
+            unanswered.append(p)
+
+
 class SentAgain:
-    """Measures which writes without an answer came again, on another connection."""
+    """Measures which unanswered writes were sent again on a new connection."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        by_words: dict[object, list[Pair]] = {}
-        for p in recorded.pairs:
-            if p.invoke.f not in ("read", "other"):
-                words = as_sent(p.invoke.value[1][0])
-                # Numbers of WATCHes are those of the recording.
-                sent = words[2] if words[0] == "EXEC" else words
-                by_words.setdefault(freeze(sent), []).append(p)
+        writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
-        for its in by_words.values():
-            if len(its) != 2 or its[0].type != "info" or its[1].type == "fail":
-                continue
-            first, again = its
-            if connection_of(first) != connection_of(again):
-                findings.report(
-                    AGAIN, [(first, told(first)), (again, told(again))], first=first, wrong=again,
-                    command=told(first), connection=connection(first),
-                    other_connection=connection(again),
-                )  # fmt: skip
+        for first, again in retries(writes):
+            findings.report(
+                AGAIN, [(first, told(first)), (again, told(again))], first=first, wrong=again,
+                command=told(first), connection=connection(first),
+                other_connection=connection(again),
+            )  # fmt: skip
         if findings:
             verdict = findings.verdict({})
             verdict.judged, verdict.valid = False, UNKNOWN
             return verdict
-        why = (
-            "no retry of an unanswered write was found; only commands sent exactly twice are "
-            "examined"
-        )
+        why = "no unanswered write was sent again on a new connection"
         return Verdict(valid=True, judged=False, why=why)
