@@ -169,7 +169,8 @@ def test_a_write_of_others_is_told_and_no_loss(tmp_path: Path, port: int) -> Non
     kept = results.claims["kept-writes"]
     assert kept.valid == "unknown"
     assert kept.why.startswith(
-        f"unrecorded programs also wrote to n1: 1 DEL from {writer}, which may explain "
+        f"programs that bypassed the recording proxy also wrote to n1: 1 DEL from {writer}, "
+        "which may explain "
     )
     assert results.valid == "unknown"
 
@@ -189,7 +190,8 @@ def test_what_a_user_may_not_ask_is_not_known(tmp_path: Path, denied: str, why: 
     assert (seen.untold or "").startswith(why or "")
     assert seen.written == {}
     told = (
-        f"unrecorded programs may have written to the servers, because {seen.untold}"
+        "programs that bypassed the recording proxy may have written to the servers, because "
+        f"{seen.untold}"
         if why
         else "no other program bypassed"
     )

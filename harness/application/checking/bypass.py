@@ -52,9 +52,10 @@ def _doubt(seen: OthersSeen) -> str:
         most = sorted(its, key=lambda name: -its[name])
         what = _some([f"{'up to ' * (n in seen.of_scripts)}{its[n]} {n.upper()}" for n in most])
         who = f" from {_some(seen.writers)}" if seen.writers else ""
-        return f"unrecorded programs also wrote to {node}: {what}{who}"
+        return f"programs that bypassed the recording proxy also wrote to {node}: {what}{who}"
     return (
-        f"unrecorded programs may have written to the servers, because {seen.untold}"
+        "programs that bypassed the recording proxy may have written to the servers, because "
+        f"{seen.untold}"
         if seen.untold
         else ""
     )

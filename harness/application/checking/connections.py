@@ -96,8 +96,9 @@ class Interrupted:
         if back:
             longest = back[0]
             parts.append(
-                f"{len({each.connection for each in back})} of {len(writes)} connections were "
-                "temporarily unable to write; the longest interruption lasted "
+                f"{len({each.connection for each in back})} of {len(writes)} connections had "
+                "writes that failed, got no reply or took 0.5 s or longer; the longest "
+                "interruption lasted "
                 f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
                 f"{longest.from_s:.3f} s)"
             )

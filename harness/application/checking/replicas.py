@@ -69,7 +69,10 @@ class ValuesOfReplicas:
         evidence = {"reads": len(reads), "judged": judged}
         if findings:
             return findings.verdict(evidence)
-        why = f"no invented values in {counted(len(reads), 'replica read')}"
+        why = (
+            f"{counted(len(reads), 'replica read')} returned only values that had been written to "
+            "their keys; staleness is not checked"
+        )
         if not judged:
             why = (
                 f"{counted(len(reads), 'replica read')} returned no value that this check can "
