@@ -34,6 +34,7 @@ TWICE = TYPES["replica-duplicated-append"]
 FAILED = TYPES["replica-failed-append-visible"]
 NEVER = TYPES["replica-value-never-appended"]
 TURNED = TYPES["replica-reordered"]
+NO_FINAL_READS = "the run has no final reads, so the final state of the data could not be checked"
 
 
 def is_prefix(a: Sequence[Any], b: Sequence[Any]) -> bool:
@@ -227,8 +228,7 @@ class LostReads:
         everything = recorded.node_reads + recorded.primary_reads
         left = left_at_the_end(recorded)
         if left is None:
-            why = "the run has no final reads, so the final state of the data could not be checked"
-            return Verdict(valid=UNKNOWN, judged=False, why=why)
+            return Verdict(valid=UNKNOWN, judged=False, why=NO_FINAL_READS)
         lost: dict[tuple[Hashable, Any], Read] = {}
         for r in sorted(everything, key=lambda r: r.ret):
             of_key = left.get(r.key, set())
@@ -301,13 +301,7 @@ class Converged:
     def check(self, recorded: Recorded, /) -> Verdict:
         start, healed = recorded.final_index, recorded.healed_at
         if start is None or healed is None:
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "the run has no final reads, so the final state of the data could not be "
-                    "checked"
-                ),
-            )
+            return Verdict(valid=UNKNOWN, why=NO_FINAL_READS)
         if any(event.error is not None for event in recorded.events.of(Settled)):
             return Verdict(
                 valid=UNKNOWN,
@@ -352,24 +346,13 @@ class Converged:
                 findings.report(DIFFER, rows, key=key, after_s=took_s, reads=reads[key])
             return findings.verdict(evidence, f"of {counted(len(keys), 'key')}, ")
         if missing or not keys:
-            why = (
-                f"{counted(len(missing), 'final read')} got no reply, so it is unknown whether all "
-                "nodes converged"
-                if keys
-                else (
-                    "no key was read at the end of the run, so it is unknown whether the nodes "
-                    "converged"
-                )
-            )
+            unanswered = f"{counted(len(missing), 'final read')} got no reply"
+            cause = unanswered if keys else "no key was read at the end of the run"
+            why = f"{cause}, so it is unknown whether all nodes converged"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not any(r.value for r in last.values()):
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "all final reads were empty, so there was no data on which to compare the nodes"
-                ),
-                evidence=evidence,
-            )
+            why = "all final reads were empty, so there was no data on which to compare the nodes"
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         agree = (
             f"{counted(len(self._nodes), 'node')} had converged {took_s:.1f} s after the faults "
             f"were healed: all returned the same data for {counted(len(keys), 'key')}"

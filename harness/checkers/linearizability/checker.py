@@ -263,20 +263,11 @@ def check_columns(
             ),
         )
     if all(ret == OPEN for ret in columns.ret):
-        return Verdict(
-            valid=UNKNOWN,
-            why="no operation completed successfully, so there is nothing to check",
-            evidence=evidence,
-        )
-    several = evidence["keys"]
-    return Verdict(
-        valid=True,
-        evidence=evidence,
-        why=(
-            f"{counted(operations, 'operation')} on {counted(several, 'key')} "
-            f"{'is' if operations == 1 else 'are'} linearizable"
-        ),
-    )
+        why = "no operation completed successfully, so there is nothing to check"
+        return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+    checked = f"{counted(operations, 'operation')} on {counted(evidence['keys'], 'key')}"
+    why = f"{checked} {'is' if operations == 1 else 'are'} linearizable"
+    return Verdict(valid=True, why=why, evidence=evidence)
 
 
 def _without_witness(error: BaseException) -> str:
