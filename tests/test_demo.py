@@ -85,10 +85,10 @@ def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcom
     redis, memorydb = panels_of(outcomes)[:2]
     commands = redis.outcome.transcript.commands
     wrong = [(each.text, each.reply) for each in commands if redis.contradicts(each)]
-    assert wrong == [("GET x", "2"), ("GET x", "1")]
+    assert wrong == [("GET A", "2"), ("GET A", "1")]
     assert [each.text for each in commands if each.blocked] == ["WAIT 1 500"]
     commands = memorydb.outcome.transcript.commands
-    assert [each.text for each in commands if each.blocked] == ["SET x 2", "GET x"]
+    assert [each.text for each in commands if each.blocked] == ["SET A 2", "GET A"]
 
 
 def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcome]) -> None:
@@ -170,7 +170,7 @@ def test_a_script_that_fails_keeps_its_transcript(
 
 
 def test_a_reply_is_text_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
-    command = Command(client="B", node="n1", text="GET x", operation=0, sent=0, sent_ns=0, ended=1,
+    command = Command(client="B", node="n1", text="GET A", operation=0, sent=0, sent_ns=0, ended=1,
                       reply="<i>&</i>" * 20)  # fmt: skip
     first = outcomes[0]
     odd = Outcome(first.side, first.run, Transcript([command]), "<i>", first.results)

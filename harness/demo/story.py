@@ -16,7 +16,7 @@ from harness.history.events import FaultBegan, FaultEnded, What
 from harness.history.operations import NO_REPLY, Op, OpType
 from harness.workloads.base import ScriptContext
 
-KEY = "x"
+KEY = "A"
 CLIENTS = "ABCD"  # a client's position here is its process in the history
 
 

@@ -1,7 +1,7 @@
 """The transcript of a script: the clients' commands and replies, in order, with the faults.
 
 A history has operations such as `write 2`, which is what checkers need. The transcript has the
-commands behind them (`SET x 2`, `WAIT 1 500`), which is what the demo shows.
+commands behind them (`SET A 2`, `WAIT 1 500`), which is what the demo shows.
 """
 
 from __future__ import annotations

@@ -148,10 +148,10 @@ def test_the_worst_file_decides_the_exit_code(tmp_path: Path, harness: Harness) 
 def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harness) -> None:
     code, out, err = harness("demo")
     assert (code, err) == (0, "")
-    assert "client B at n1  GET x          -> 2  (not replicated yet)" in out
-    assert "client B at n2  GET x          -> 1  (the 2 is lost)" in out
-    assert "GET x             blocked  (waits for A's write)" in out
-    assert "GET x          -> disconnected" in out
+    assert "client B at n1  GET A          -> 2  (not replicated yet)" in out
+    assert "client B at n2  GET A          -> 1  (the 2 is lost)" in out
+    assert "GET A             blocked  (waits for A's write)" in out
+    assert "GET A          -> disconnected" in out
     assert "LRANGE L 0 -1  -> [1]  (stale)" in out
     assert "LRANGE L 0 -1  -> [1, 2]  (converged)" in out
     assert out.endswith("page    results/demo.html\n")
