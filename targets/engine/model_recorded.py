@@ -34,6 +34,7 @@ from targets.engine.model_parts import Differences, differences
 from targets.engine.model_protocol import NEVER_MS
 from targets.engine.model_replies import reply_of
 from targets.engine.model_scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
+from targets.engine.model_transfers import Transfers
 from targets.engine.model_values import Given, given, shown
 from targets.engine.model_waits import alone, served
 from targets.engine.resp import Error
@@ -82,6 +83,7 @@ class RecordedCommands:
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
         self.is_engine = False
         self._programs = Programs(self._commands, {})
+        self._transfers = Transfers()
 
     @classmethod
     def of(cls, server: str) -> RecordedCommands:
@@ -100,6 +102,16 @@ class RecordedCommands:
     def learn(self, scripts: Mapping[str, Any]) -> None:
         """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
         self._programs = Programs(self._commands, scripts)
+        self.step.cache_clear()
+
+    def new_transfers(self) -> Transfers:
+        """Begin with the transfers between the databases of another history."""
+        self._transfers = Transfers()
+        self.forget_steps()
+        return self._transfers
+
+    def forget_steps(self) -> None:
+        """Empty the cache of steps, whose results depend on the transferred values."""
         self.step.cache_clear()
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
@@ -226,7 +238,7 @@ class RecordedCommands:
         """Return an empty database, to be changed in place; some keys may hold anything."""
         made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
         made.clustered, made.shared = self.clustered, self.shared
-        made.programs = self._programs
+        made.programs, made.transfers = self._programs, self._transfers
         return made
 
     def direct(self, keyspace: Keyspace) -> Direct:
@@ -331,7 +343,7 @@ class RecordedCommands:
         made = ScriptedKeyspace(
             self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
-        made.programs = self._programs
+        made.programs, made.transfers = self._programs, self._transfers
         thaw(made.state, items, changing=changing)
         return made
 

@@ -22,6 +22,7 @@ from targets.engine.lua_source import analysed
 from targets.engine.model_keyspace import FLUSHES, Keyspace, Times, decoded, encoded
 from targets.engine.model_lua import Interpretation, Program, Table, keys_named, writable
 from targets.engine.model_replies import as_today, is_error
+from targets.engine.model_transfers import TRANSFERRING, Transfers
 from targets.engine.resp import Command
 from targets.engine.table import find
 from targets.engine.values import Hash
@@ -100,11 +101,12 @@ class ScriptedKeyspace(Keyspace):
     """A keyspace in which scripts and functions run.
 
     Attributes:
-        programs: Set by the model that creates the keyspace.
+        programs, transfers: Set by the model that creates the keyspace.
         unbounded: A script may have written any key, including keys that this keyspace lacks.
     """
 
     programs: Programs
+    transfers: Transfers
     unbounded = False
     _named: Collection[bytes] = ()  # the keys of the running script's operation
 
@@ -112,6 +114,9 @@ class ScriptedKeyspace(Keyspace):
         name = words[0].upper() if type(words[0]) is str else ""
         if name == FUNCTION:
             return self._function(words, seen)
+        if name in TRANSFERRING:
+            right = self.transfers.run(self, words, seen, known, times)
+            return super().run(words, seen, known, times) if right is None else right
         if name not in SCRIPTS:
             return super().run(words, seen, known, times)
         command = encoded(words)

@@ -30,6 +30,7 @@ from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
 from harness.application.checking.replay import Replay
 from harness.application.checking.search import Found, Search
+from harness.application.checking.transfers import follow_transfers
 from harness.application.checking.unnamed_keys import widen
 from harness.application.checking.write_coverage import (
     TrackingReplay,
@@ -110,12 +111,7 @@ class Judgement:
         coverage = WriteCoverage(model, risk_windows(recorded, {"read"}))
         streamed = verified or Verified()
         judged = Judged(search.found, coverage, streamed, streamed.commands, streamed.observed)
-        for database, operations in by_database(recorded.primary_pairs, model).items():
-            settle(operations, model)
-            operations[:] = without_model_defects(operations, recorded)
-            keys = {key for op in operations for key in op.keys}
-            unknown = _unknown_before(keys, database, seen)
-            widen(operations, model, unknown)
+        for operations, unknown in _prepared(recorded, model, seen):
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
@@ -167,6 +163,21 @@ class Judgement:
         elif proven is None:
             found.undecided.append(frozenset(key for op in doubts for key in op.keys))
         return proven is not False
+
+
+def _prepared(
+    recorded: Recorded, model: ServerModel, seen: Sequence[TrafficSeen]
+) -> list[tuple[list[Done], set[bytes]]]:
+    """Return the operations of each database, and the keys that had unknown values before them."""
+    databases, unknown = by_database(recorded.primary_pairs, model), {}
+    for database, operations in databases.items():
+        settle(operations, model)
+        operations[:] = without_model_defects(operations, recorded)
+        keys = {key for op in operations for key in op.keys}
+        unknown[database] = _unknown_before(keys, database, seen)
+        widen(operations, model, unknown[database])
+    follow_transfers(databases, model)
+    return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
 
 
 def _waited_for_too_many(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:

@@ -77,6 +77,34 @@ class Keyspace(Protocol):
         ...
 
 
+class Transfers(Protocol):
+    """The values that commands carry between databases. While `recording`, executing the source's
+    operation notes them for the destination's operation."""
+
+    recording: bool
+
+    def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
+        """Return the database and key to which a command moves or copies, if it names them."""
+        ...
+
+    def add(self, words: Sequence[Any], reply: Any, times: Any, database: str) -> Any:
+        """Add an executed command that has a `target`; `reply` is None if it was not seen. Return
+        the words of the destination's operation; None if no other database has changed."""
+        ...
+
+    def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
+        """Add a SWAPDB; return the words of its operations in the two databases."""
+        ...
+
+    def contents(self) -> Hashable:
+        """Return a value that differs whenever the noted values do."""
+        ...
+
+    def clear_values(self) -> None:
+        """Make all destinations unknown."""
+        ...
+
+
 class ServerModel(Model, Protocol):
     """A model of a server that judges any commands. `slack_ms`: by how much clocks may err.
     `clustered`: each node has only some of the keys; `shared`: others may have keys there, too."""
@@ -111,6 +139,14 @@ class ServerModel(Model, Protocol):
 
     def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, its keys); None for an unknown command."""
+        ...
+
+    def new_transfers(self) -> Transfers:
+        """Begin with the transfers between the databases of another history."""
+        ...
+
+    def forget_steps(self) -> None:
+        """Empty the cache of steps, whose results depend on the transferred values."""
         ...
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:

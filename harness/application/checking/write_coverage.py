@@ -19,6 +19,7 @@ from harness.application.checking.formatting import command_name, is_error, key_
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
+from harness.application.checking.transfers import carries_data
 from harness.checkers.write_risk import RiskWindow
 
 EXISTING_DATA: Final = "existing data"
@@ -167,10 +168,12 @@ class WriteCoverage:
         """Return from when a read shows whether a write survived; None if it was not at risk."""
         done = write.pair.done
         assert done is not None, "it was acknowledged"
+        inherits = carries_data(write)  # the risk of the writes in the other database
         times = [
             window.visible_at
             for window in self._windows
-            if window.start <= done.time < window.end and window.node in (None, done.node)
+            if window.start <= done.time
+            and (inherits or (done.time < window.end and window.node in (None, done.node)))
         ]
         return max(times, default=None)
 

@@ -103,6 +103,14 @@ class Use(NamedTuple):
     trace: Trace | None = None
 
 
+class Queued(NamedTuple):
+    """A command of a transaction that names keys. `place`: the index of its reply."""
+
+    place: int
+    sent: Sent
+    use: Use
+
+
 class Collected:
     """Collects what all connections did.
 
@@ -141,8 +149,8 @@ class Collected:
             for key in use.keys if here.keys != use.keys else ():
                 if key not in here.keys:
                     self.operations.append(replace(made, keys=(key,)))
-        if exchange.name in (b"MOVE", b"COPY"):
-            self._note_elsewhere([sent], made)
+        if use.trace or exchange.name in (b"MOVE", b"COPY"):
+            self._note_elsewhere(use.trace or [sent.words], made)
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         number, names = str(next(self._watches)), exchange.words[1:]
@@ -155,39 +163,49 @@ class Collected:
         self, session: Session, exchange: Exchange, commands: Sequence[Sent],
         watches: Sequence[Watch], /,
     ) -> None:  # fmt: skip
-        kept: list[int] = []
-        uses: list[Use] = []
-        divided = False  # by a command on whole databases, which is an operation of its own
+        """Add a transaction. Each database is checked separately, so it becomes several operations
+        if it changes the database or has a command on whole databases."""
+        parts: list[list[Queued]] = [[]]
         traces = iter(exchange.traces or ())
-        for number, sent in enumerate(commands):
+        for place, sent in enumerate(commands):
             name = sent.words[0].upper()
             use = self._use(name, sent, next(traces, None) if name in SCRIPTS else None)
             if use is None:
-                swept = self._keyless(session, exchange, sent, number)
-                divided = divided or (swept and bool(uses))
-            else:
-                kept.append(number)
-                uses.append(use)
-        if not uses:
-            return
+                if self._keyless(session, exchange, sent, place):
+                    parts.append([])
+                continue
+            if parts[-1] and parts[-1][-1].sent.database != sent.database:
+                parts.append([])
+            parts[-1].append(Queued(place, sent, use))
+        for number, part in enumerate(parts):
+            if part:
+                at = exchange.at if len(parts) == 1 else part[0].sent.at
+                self._part(session, exchange, part, () if number else watches, at)
+
+    def _part(
+        self, session: Session, exchange: Exchange, part: Sequence[Queued],
+        watches: Sequence[Watch], at: int,
+    ) -> None:  # fmt: skip
+        """Add consecutive commands of a transaction that were sent to one database."""
+        uses, database = [each.use for each in part], part[0].sent.database
+        watches = [watch for watch in watches if self._in(database, watch.keys)]
         named = [*(watch.keys for watch in watches), *(use.keys for use in uses)]
         by_database: dict[int, list[int]] = {}
         for key in dict.fromkeys(chain.from_iterable(named)):
             by_database.setdefault(self.keys.names[key][0], []).append(key)
-        followed = len(by_database) == 1 and all(use.f != "other" for use in uses) and not divided
+        followed = all(use.f != "other" for use in uses)
         numbers = tuple(watch.number for watch in watches)
-        texts = [
-            self._words(commands[i], use, session, exchange)
-            for i, use in zip(kept, uses, strict=True)
-        ]
+        texts = [self._words(each.sent, each.use, session, exchange) for each in part]
         for keys in by_database.values():
             writes, refused = any(u.writes for u in uses), any(u.needs_primary for u in uses)
             whole = Use("exec" if followed else "other", tuple(keys), writes, refused)
             made = _performed(whole, ("EXEC", numbers, tuple(texts)), session, exchange)
-            self._finish(made, exchange, "exec", kept)
+            made.at = at
+            self._finish(made, exchange, "exec", [each.place for each in part])
             if made.f == "other":
-                self._note_odd(made, commands)
-        self._note_elsewhere(commands, made)
+                self._note_odd(made, [each.sent for each in part])
+        for each in part:
+            self._note_elsewhere(each.use.trace or [each.sent.words], made)
 
     # --- commands
 
@@ -226,7 +244,7 @@ class Collected:
                 selected, f = int(words[1]), "other"
             elif name not in KEYLESS:
                 use = self._server.use_of(words)
-                if use is None or name in SWEEPING or _target(words) is not None:
+                if use is None or name in SWEEPING:
                     return None
                 writes = writes or use[0]
                 keys.update(dict.fromkeys(self._numbers(selected, use[1])))
@@ -310,12 +328,16 @@ class Collected:
         if not _may_have_happened(exchange.reply, place):
             return False
         databases = None if name == b"FLUSHALL" else frozenset({sent.database})
+        swapped = [int(word) for word in words[1:] if word.isdigit()] if name == b"SWAPDB" else []
         if name == b"SWAPDB":
-            databases = frozenset(int(word) for word in words[1:] if word.isdigit())
+            databases = frozenset(swapped)
+            if len(swapped) == 2 and len(databases) == 1:
+                return False
         use = Use("write" if name in FLUSHES else "other", (), True, True)
         # The number tells it apart, as each group of keys gets one.
-        numbered = word_of(name), f"#{next(self._swept)}"
+        numbered = word_of(name), f"#{next(self._swept)}", *map(str, swapped)
         made = _performed(use, numbered, session, exchange)
+        made.at = sent.at
         self.sweeps.append(Sweep(made, databases))
         made.type, made.error, _ = _outcome(exchange, "command", writes=True)
         made.reply = "OK"
@@ -349,10 +371,10 @@ class Collected:
     def _libraries(self) -> tuple[int, ...]:
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
-    def _note_elsewhere(self, commands: Sequence[Sent], here: Performed) -> None:
+    def _note_elsewhere(self, commands: Sequence[Words], here: Performed) -> None:
         """Note that the commands of an operation may have changed keys of other databases, too."""
-        for sent in commands if here.type != "fail" else ():
-            if (target := _target(sent.words)) is not None:
+        for words in commands if here.type != "fail" else ():
+            if (target := _target(words)) is not None:
                 keys = (self.keys.number(*target),)
                 self.operations.append(replace(here, f="other", keys=keys, reply=None))
 
@@ -452,13 +474,15 @@ class Collected:
         )
 
     def scripted(self) -> list[int]:
-        """Return the databases in which scripts may have written keys that no trace names."""
+        """Return the databases that may have keys which no operation on them names, because of
+        scripts without a trace or SWAPDB."""
         found = {
             self.keys.names[made.keys[0]][0]
             for made in self.operations
             if made.writes and self._untraced(made)
         }
-        return sorted(found)
+        swaps = (sweep for sweep in self.sweeps if sweep.done.words[0] == "SWAPDB")
+        return sorted(found.union(*(sweep.databases or () for sweep in swaps)))
 
     def anys(self) -> set[int]:
         """Return the numbers that stand for no single key: for all keys of a database, or for the

@@ -114,7 +114,7 @@ def test_a_key_of_another_database_is_another_key(tape):
     tape.say("MOVE a 0", b":1\r\n")
     one, other = "a", (1, "a")
     assert [(f, group) for _, f, group, *_ in tape.pairs()] == [
-        ("write", one), ("write", other), ("read", other), ("other", other), ("other", one)
+        ("write", one), ("write", other), ("read", other), ("write", other), ("other", one)
     ]  # fmt: skip
 
 
@@ -201,7 +201,7 @@ def test_transactions_that_did_not_happen(tape):
 
 
 def test_a_transaction_may_change_databases(tape):
-    """Each of them has other keys, so nobody can say what it did at one moment."""
+    """Databases are checked separately, so it is one operation in each."""
     tape.say("MULTI")
     for line in ("SELECT 1", "SET a 1"):
         tape.say(line, b"+QUEUED\r\n")
@@ -212,8 +212,8 @@ def test_a_transaction_may_change_databases(tape):
     tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
     tape.say("GET a", bulk(b"2"))
     assert [(f, group, reply) for _, f, group, _, reply in tape.pairs()] == [
-        ("exec", (1, "a"), ("OK",)), ("other", (1, "a"), ("a",)),
-        ("other", "a", ("a",)), ("read", "a", "2"),
+        ("exec", (1, "a"), ("OK",)), ("exec", (1, "a"), ("OK",)),
+        ("exec", "a", ("OK",)), ("read", "a", "2"),
     ]  # fmt: skip
 
 
@@ -284,14 +284,14 @@ def test_a_flush_that_the_server_did_not_execute_is_no_operation(tape, reply):
     assert [words[0] for *_, words, _ in tape.pairs()] == ["SET", "EXEC", "GET"]
 
 
-def test_a_flush_between_commands_of_a_transaction_leaves_their_keys_unknown(tape):
+def test_a_flush_between_commands_of_a_transaction_divides_it(tape):
     for lines in (["SET a 1", "FLUSHDB", "SET b 1"], ["FLUSHDB", "SET a 1", "SET b 1"]):
         tape.say("MULTI")
         for line in lines:
             tape.say(line, b"+QUEUED\r\n")
         tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
     found = [f for _, f, _, words, _ in tape.pairs() if words[0] == "EXEC"]
-    assert found == ["other", "exec"]
+    assert found == ["exec", "exec", "exec"]
 
 
 def test_sets_of_databases_may_be_exchanged(tape):
