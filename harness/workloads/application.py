@@ -1,7 +1,6 @@
 """Record and check the commands that your own application sends (`--application`).
 
-So this workload draws nothing and sends nothing. It only says what the operations mean, and what is
-claimed of them.
+This workload generates and sends no operations. It only defines their meaning and their checks.
 """
 
 from __future__ import annotations
@@ -9,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from harness.application.checking.checks import (
-    EnoughJudged,
     Judgement,
     KeptWrites,
     LinearizableReplies,
 )
 from harness.application.checking.connections import Interrupted, SentAgain
+from harness.application.checking.coverage_check import EnoughWritesChecked
 from harness.application.checking.replicas import ValuesOfReplicas
 from harness.application.confirmation.verdicts import WithConfirmation
 from harness.checkers.verdict import Checker
@@ -62,11 +61,11 @@ class Application:
         }
 
     def claims_of_database(self) -> dict[str, Checker]:
-        """Return the claims about what the database did, which stand on one judgement."""
+        """Return the checks of the database's behavior, which share one analysis."""
         return {
             "kept-writes": WithConfirmation(KeptWrites(self.judgement)),
             "linearizable": WithConfirmation(LinearizableReplies(self.judgement)),
-            "judged-keys": EnoughJudged(self.judgement),
+            "judged-keys": EnoughWritesChecked(self.judgement),
         }
 
     def keys_of(self, op: Op, /) -> Sequence[str]:

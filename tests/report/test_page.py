@@ -113,7 +113,7 @@ def test_after_an_outage_comes_a_command_that_fails_over_sooner(target: str, tmp
 def test_what_an_application_has_lost_comes_first() -> None:
     keys, first = ["order:1", "order:2"], "SET <a>"
     kinds = [
-        Alike(name="order:*", count=3, keys=keys, writes=4, first=first),
+        Alike(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
         Alike(name="stock", count=1, keys=["stock"], writes=3, first="DECR stock"),
     ]
     term = Term(node="n1", from_s=0.5, until_s=1.5, writes=7, next=("n2", 1.25),
@@ -126,8 +126,8 @@ def test_what_an_application_has_lost_comes_first() -> None:
     assert text.index("Lost writes") < text.index("Failed checks")
     told = (
         "Acknowledged by n1 from 0.500 s to 1.500 s , during partition at 0.250 s ; n2 was "
-        "promoted at 1.250 s 3 order:* order:1 order:2 … and 1 more 4 SET &lt;a&gt; "
-        "stock 3 DECR stock"
+        "promoted at 1.250 s 3 order:* keys are missing order:1 order:2 … and 1 more none 4 "
+        "SET &lt;a&gt; the key stock lost a write stock 3 DECR stock"
     )
     assert told in text
     assert "Lost writes" not in text_of(page())

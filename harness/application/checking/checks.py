@@ -1,22 +1,24 @@
-"""What is claimed of what a database answered an application.
+"""The checks `kept-writes` and `linearizable` of an application's recorded commands.
 
-All claims stand on one judgement: a replay of the recorded commands, and a search where it left a
-doubt. So an acknowledged write that is gone is told by `kept-writes`, as what it is, and
-`linearizable` is about the replies that no loss explains. Were it violated by losses, too, a
-baseline that knows of these would hide every other violation.
+Both rest on one analysis: a replay of the commands, and a search wherever the replay cannot explain
+a reply. `kept-writes` reports lost acknowledged writes, and `linearizable` the replies that no loss
+explains. If losses violated both checks, a baseline that accepts losses would hide every other
+violation.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from harness.application.checking.blocking import settle
 from harness.application.checking.effects import Lost
+from harness.application.checking.expectations import Expectation, expectations
 from harness.application.checking.failovers import Failovers
 from harness.application.checking.formatting import (
     answer,
@@ -25,7 +27,7 @@ from harness.application.checking.formatting import (
     key_text,
     told,
 )
-from harness.application.checking.loss_summary import terms
+from harness.application.checking.loss_summary import described, key_groups, longevity, terms
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
 from harness.application.checking.replay import Replay
@@ -34,30 +36,27 @@ from harness.application.checking.transfers import follow_transfers
 from harness.application.checking.unnamed_keys import widen
 from harness.application.checking.write_coverage import (
     TrackingReplay,
-    UncheckedWrites,
     WriteCoverage,
 )
 from harness.application.confirmation.verdicts import without_model_defects
 from harness.checkers.claims.expiry import ClockErrors
-from harness.checkers.claims.findings import Findings
+from harness.checkers.claims.findings import TOLD_MAX, Findings
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.write_risk import risk_windows
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted, listed
+from harness.history.sentences import counted
 from harness.models.base import INCONSISTENT
 from harness.violations import TYPES
-from harness.violations.wording import MAX_NAME_CHARS, brief
 
 LOST: Final = TYPES["application-write-lost"]
 WRONG: Final = TYPES["application-wrong-reply"]
 STALE: Final = TYPES["application-stale-primary"]
-TELLING: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"  # in transactions
-PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
-MIN_CHECKED: Final = 0.5  # the fraction of all acknowledged writes that a valid verdict needs
-MAX_NAMED: Final = 3  # commands, keys or reasons in a sentence
+# Commands that name no keys although their replies depend on keys. Not checked in transactions.
+KEYLESS_READS: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"
+MAX_GROUPS_IN_HEADLINE: Final = 2
 
 
 class Judged(msgspec.Struct):
@@ -69,6 +68,7 @@ class Judged(msgspec.Struct):
         verified: The totals of the operations that were checked while streaming.
         operations: The number of checked operations.
         observed: Whether some reply depends on an earlier operation.
+        expected: What the model expected of the first wrong replies.
     """
 
     found: Found
@@ -76,6 +76,7 @@ class Judged(msgspec.Struct):
     verified: Verified
     operations: int = 0
     observed: bool = False
+    expected: dict[Done, Expectation] = {}
 
     @property
     def written_keys(self) -> int:
@@ -83,7 +84,7 @@ class Judged(msgspec.Struct):
 
 
 class Judgement:
-    """Judges each history once, for several claims."""
+    """Analyzes each history once, for several checks."""
 
     def __init__(self, model: ServerModel) -> None:
         self._model = model
@@ -93,6 +94,15 @@ class Judgement:
         if self._of is None or self._of[0] is not recorded:
             self._of = recorded, self._judged(recorded)
         return self._of[1]
+
+    def describe(self, pair: Pair) -> str:
+        """Return the command of an operation in short, with the writes that its scripts made."""
+        return told(pair, self._writes_of)
+
+    def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
+        trace = self._model.trace_of(call) or ()
+        uses = (self._model.use_of([str(word).encode() for word in each[:2]]) for each in trace)
+        return [each for each, use in zip(trace, uses, strict=True) if use is None or use[0]]
 
     def _judged(self, recorded: Recorded) -> Judged:
         model = self._model
@@ -115,14 +125,24 @@ class Judgement:
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
-            if not foreign:  # else there may be replicas that the run was not told of
+            if not foreign:  # existing servers may have replicas that the run does not know
                 search.found.wrong += _waited_for_too_many(recorded, operations)
             if replay.doubts or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
             coverage.add(operations, replay)
+            self._explain(judged, operations, unknown)
             judged.operations += len(operations)
             judged.observed = judged.observed or _observed(operations, model)
         return judged
+
+    def _explain(self, judged: Judged, operations: list[Done], unknown: set[bytes]) -> None:
+        """Find the expected replies for the violations in a database that a verdict describes."""
+        found = judged.found
+        if wrong := [*found.wrong[:TOLD_MAX], *found.stale[:TOLD_MAX]]:
+            calls = {op.call for op in operations}
+            if here := [op for op in wrong if op.call in calls]:
+                lost = {each.write.call for each in found.lost}
+                judged.expected |= expectations(self._model, operations, unknown, here, lost)
 
     def _search(
         self,
@@ -132,7 +152,7 @@ class Judgement:
         unknown: Collection[bytes],
         failovers: Failovers,
     ) -> None:
-        """Decide what a replay left open."""
+        """Decide the replies that a replay could not explain."""
         some = sorted([*operations, *replay.asked], key=lambda op: op.call)
         doubts, known = replay.doubts, search.found.count
         if doubts and not self._went_back(search, some, doubts, unknown, failovers):
@@ -148,7 +168,7 @@ class Judgement:
         unknown: Collection[bytes],
         failovers: Failovers,
     ) -> bool:
-        """Find what failovers have lost; return whether they explain the doubts."""
+        """Find the writes that failovers lost; return whether that explains the replies."""
         if not failovers.occurred(operations):
             return False
         explained = failovers.explain(operations, unknown)
@@ -181,7 +201,7 @@ def _prepared(
 
 
 def _waited_for_too_many(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:
-    """Yield the WAITs that heard of more replicas than there are."""
+    """Yield the WAITs that report more replicas than exist."""
     found = None if recorded.record is None else recorded.record.found
     replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes
                 } if found is not None else {}  # fmt: skip
@@ -193,7 +213,7 @@ def _waited_for_too_many(recorded: Recorded, operations: Iterable[Done]) -> Iter
 
 
 def _unknown_before(keys: set[bytes], database: str, seen: Iterable[TrafficSeen]) -> set[bytes]:
-    """Return which keys of a database may have held anything when the history begins."""
+    """Return the keys of a database whose initial value is unknown."""
     found: set[bytes] = set()
     for each in seen:
         if each.before is not None:
@@ -205,7 +225,7 @@ def _unknown_before(keys: set[bytes], database: str, seen: Iterable[TrafficSeen]
 
 
 def _observed(operations: list[Done], model: ServerModel) -> bool:
-    """Return whether a reply is another one than an empty database gives."""
+    """Return whether some reply differs from that of an empty database."""
     begin = model.init()
     return any(
         op.known and model.step(begin, op.f, op.value, True) is INCONSISTENT for op in operations
@@ -213,76 +233,81 @@ def _observed(operations: list[Done], model: ServerModel) -> bool:
 
 
 class KeptWrites:
-    """The claim that no write is lost that the application knows to be acknowledged."""
+    """Checks that no write is lost whose acknowledgement the application received."""
 
     def __init__(self, judgement: Judgement) -> None:
         self._judgement = judgement
 
     def check(self, recorded: Recorded, /) -> Verdict:
         judged = self._judgement.of(recorded)
-        findings, promotions = Findings(recorded), Promotions(recorded)
-        unheard = 0
-        for lost in _once(judged.found.lost):
-            if _is_unheard(lost):
-                unheard += 1
-                continue
-            write, shown = lost.write.pair, lost.shown.pair
-            findings.report(
-                LOST,
-                [(write, told(write)), (shown, f"{told(shown)}: {answer(shown)}")],
-                first=write,
-                wrong=shown,
-                lost=[write],
-                command=told(write),
-                promotion=_replaced(promotions, write, shown),
-            )
-        evidence: dict[str, Any] = {"written_keys": judged.written_keys, "lost_unheard": unheard}
-        if findings:
-            heard = [each for each in judged.found.lost if not _is_unheard(each)]
-            evidence["lost_commands"] = _by_command(heard)
-            lost_of = ((each.write.pair, each.write.keys, each.shown.pair) for each in heard)
-            evidence["terms"] = msgspec.to_builtins(terms(recorded, lost_of))
-            return findings.verdict(evidence)
-        if (why_unknown := _unknown(judged)) is not None:
+        all_lost = _merged(judged.found.lost)
+        lost = [each for each in all_lost if not _is_undelivered(each)]
+        undelivered = len(all_lost) - len(lost)
+        evidence: dict[str, Any] = {
+            "written_keys": judged.written_keys, "lost_unheard": undelivered,
+        }  # fmt: skip
+        if lost:
+            return self._invalid(recorded, lost, evidence)
+        if (why_unknown := _why_unknown(judged)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = (
-            f"no lost acknowledged write was found on {counted(judged.written_keys, 'written key')}"
-        )
-        if unheard:
+        keys = counted(judged.written_keys, "written key")
+        why = f"no lost acknowledged write was found on {keys}"
+        if undelivered:
             why += (
-                f"; {counted(unheard, 'write was', 'writes were')} lost, but the application had "
-                "received no acknowledgement"
+                f"; {counted(undelivered, 'write was', 'writes were')} lost, but the application "
+                "had received no acknowledgement"
             )
         return Verdict(valid=True, why=why, evidence=evidence)
 
+    def _invalid(self, recorded: Recorded, lost: list[Lost], evidence: dict[str, Any]) -> Verdict:
+        findings, promotions = Findings(recorded), Promotions(recorded)
+        describe = self._judgement.describe
+        effects = described(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
+        for each in sorted(lost, key=longevity, reverse=True):
+            write, shown = each.write.pair, each.shown.pair
+            rows = [(write, describe(write)), (shown, _with_reply(shown, describe, recorded))]
+            findings.report(
+                LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
+                promotion=_replaced(promotions, write, shown), effects=effects, total=len(lost),
+            )  # fmt: skip
+        evidence["lost_commands"] = _by_command(lost)
+        evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
+        example = "for example, " * (len(lost) > 1) + findings.told[0].sentence
+        why = f"{LOST.counted(len(lost))}: {effects}; {example}"
+        return replace(findings.verdict(evidence), why=why)
+
 
 class LinearizableReplies:
-    """The claim that one order of the commands explains all replies, without the writes that are
-    lost."""
+    """Checks that one order of the commands, without the lost writes, explains all replies."""
 
     def __init__(self, judgement: Judgement) -> None:
         self._judgement = judgement
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._judgement.of(recorded)
+        judged, describe = self._judgement.of(recorded), self._judgement.describe
         findings = Findings(recorded)
         for kind, wrong in ((WRONG, judged.found.wrong), (STALE, judged.found.stale)):
             for op in wrong:
-                pair = op.pair
+                pair, expected = op.pair, judged.expected.get(op)
+                rows = [(pair, _with_reply(pair, describe, recorded))]
+                if expected is not None and expected.last_write is not None:
+                    rows.insert(0, (write := expected.last_write.pair, describe(write)))
                 findings.report(
-                    kind, [(pair, f"{told(pair)}: {answer(pair)}")], wrong=pair, command=told(pair),
-                    connection=connection(pair), reply=answer(pair),
+                    kind, rows, wrong=pair, command=describe(pair), connection=connection(pair),
+                    reply=answer(pair), expected=expected and expected.reply,
+                    reason=expected and expected.reason(describe),
                 )  # fmt: skip
-        lost = len(_once(judged.found.lost))
+        lost = len(_merged(judged.found.lost))
         evidence: dict[str, Any] = {"operations": judged.operations, "lost": lost}
         if findings:
             return findings.verdict(evidence)
-        if (why_unknown := _unknown(judged)) is not None:
+        if (why_unknown := _why_unknown(judged)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
         why = f"the replies to {counted(judged.operations, 'command')} are linearizable"
         if lost:
             why += f", apart from {counted(lost, 'lost write')}"
-        if left := _left_out(recorded):
+        sent = keyless_commands(recorded)
+        if left := ", ".join(f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]):
             why += f"; replies to {left} were not checked"
             evidence["left_out"] = left
         if old := sum(p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs):
@@ -291,126 +316,63 @@ class LinearizableReplies:
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-class EnoughJudged:
-    """Checks that a lost write would have been noticed: every acknowledged write that a fault put
-    at risk, and most other writes, must have been checked or overwritten."""
-
-    def __init__(self, judgement: Judgement) -> None:
-        self._judgement = judgement
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._judgement.of(recorded)
-        coverage, unchecked = judged.coverage, judged.coverage.unchecked()
-        at_risk = [each for each in unchecked if each.at_risk]
-        total, missed = coverage.writes + judged.verified.writes, _writes(unchecked)
-        not_checked = [*_not_checked(recorded, coverage)]
-        evidence: dict[str, Any] = {
-            "acknowledged_writes": total,
-            "at_risk_writes": coverage.writes_at_risk,
-            "unchecked_writes": missed,
-            "unchecked_at_risk": _writes(at_risk),
-            "unchecked": msgspec.to_builtins(unchecked),
-            "not_checked": not_checked,
-            "written_keys": judged.written_keys,
-            "unjudged": coverage.unchecked_keys,
-        }
-        all_writes = counted(total, "acknowledged write")
-        if at_risk:
-            writes = counted(_writes(at_risk), "acknowledged write")
-            why = f"a fault may have lost {writes} that could not be checked: {_named(at_risk)}"
-        elif total - missed < MIN_CHECKED * total:
-            why = f"{missed:,} of {all_writes} could not be checked: {_named(unchecked)}"
-        else:
-            why = f"{total - missed:,} of {all_writes} were checked or later overwritten"
-            if coverage.writes_at_risk:
-                why += ", including all that a fault put at risk"
-            if unchecked:
-                why += f"; no fault put the other {missed:,} at risk: {_named(unchecked)}"
-        if not_checked:
-            why += f"; not checked: {'; '.join(not_checked)}"
-        enough = not at_risk and total - missed >= MIN_CHECKED * total
-        return Verdict(valid=True if enough else UNKNOWN, why=why, evidence=evidence)
-
-
-def _writes(groups: Iterable[UncheckedWrites]) -> int:
-    return sum(each.writes for each in groups)
-
-
-def _named(groups: Sequence[UncheckedWrites]) -> str:
-    """Return `XADD (399) and MOVE (1) on orders, because of MOVE`."""
-    commands = Counter[str]()
-    for each in groups:
-        commands[each.command] += each.writes
-    keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
-    reasons = [*dict.fromkeys(each.reason for each in groups)]
-    names = listed([brief(key, MAX_NAME_CHARS) for key in keys], MAX_NAMED)
-    where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
-    if commands.keys() >= set(reasons) and len(commands) == len(reasons):
-        return f"{_counts(commands)}{where}, which the checker cannot model"
-    return f"{_counts(commands)}{where}, because of {listed(reasons, MAX_NAMED)}"
-
-
-def _counts(commands: Counter[str]) -> str:
-    return listed([f"{name} ({count:,})" for name, count in commands.most_common()], MAX_NAMED)
-
-
-def _not_checked(recorded: Recorded, coverage: WriteCoverage) -> Iterator[str]:
-    """Yield what the application did that no check covers."""
-    asked = _keyless_commands(recorded)
-    if PUBSUB & asked.keys():
-        yield "the delivery of pub/sub messages"
-    skipped = sorted(coverage.unchecked_replies | {name for name in TELLING if asked[name]})
-    if skipped:
-        yield f"some replies to {listed([name.replace('|', ' ') for name in skipped])}"
+def _with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
+    is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
+    return f"{'the final read ' * is_final}{describe(pair)} returned {answer(pair)}"
 
 
 def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
     """Return the number of lost writes of each command, and all their keys."""
-    writes: dict[str, dict[int, set[bytes]]] = {}
+    writes: dict[str, list[Lost]] = {}
     for each in lost:
-        of_command = writes.setdefault(command_name(each.write.pair), {})
-        of_command.setdefault(each.write.call, set()).update(each.write.keys)
+        writes.setdefault(command_name(each.write.pair), []).append(each)
     return [
         {
             "command": name,
-            "writes": len(keys),
-            "keys": sorted(map(key_text, set().union(*keys.values()))),
+            "writes": len(some),
+            "keys": sorted({key_text(key) for each in some for key in each.keys}),
         }
-        for name, keys in sorted(writes.items())
+        for name, some in sorted(writes.items())
     ]
 
 
 def _replaced(promotions: Promotions, write: Pair, shown: Pair) -> str:
-    """Return a clause that says who was the primary after a write and before its loss was seen."""
+    """Return a clause that names the node that was promoted between a write and its loss."""
     node = (write.done or write.invoke).node or ""
     after = promotions.after(node, write.invoke.time, (shown.done or shown.invoke).time)
     return "" if after is None else promoted(node, after[1], after[0] / 1e9)
 
 
-def _is_unheard(lost: Lost) -> bool:
-    """Return whether the application never heard that the write was acknowledged."""
+def _is_undelivered(lost: Lost) -> bool:
+    """Return whether the acknowledgement of a write never reached the application."""
     done = lost.write.pair.done
     return done is not None and done.how == "unheard"
 
 
-def _once(lost: list[Lost]) -> list[Lost]:
-    """Return each lost write once: a transaction may be lost on several keys. By time."""
-    found = {each.write.call: each for each in reversed(lost)}
+def _merged(lost: Iterable[Lost]) -> list[Lost]:
+    """Return each lost write once, in order of invocation. A transaction may be found lost on each
+    of its keys."""
+    found: dict[int, Lost] = {}
+    for each in lost:
+        first = found.setdefault(each.write.call, each)
+        if first is not each:
+            write = replace(first.write, keys=first.write.keys | each.write.keys)
+            losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
+            found[write.call] = Lost(write, first.shown, losses)
     return [found[call] for call in sorted(found)]
 
 
-def _unknown(judged: Judged) -> str | None:
-    """Return why a history without a violation is not known to be right; None if it is."""
-    if judged.found.undecided:
-        first = min(min(keys) for keys in judged.found.undecided)
+def _why_unknown(judged: Judged) -> str | None:
+    """Return why a history without a violation is not known to be correct; None if it is."""
+    if undecided := judged.found.undecided:
         why = (
-            "more writes may be lost than were found"
+            "the check is incomplete, so more writes may be lost than it reports"
             if judged.found.lost
             else "too many commands were in flight at once"
         )
         return (
-            f"the search could not decide {counted(len(judged.found.undecided), 'group')} of "
-            f"related keys, including the key {first.decode('utf-8', 'backslashreplace')}: {why}"
+            f"the search could not decide {counted(len(undecided), 'group')} of related keys, "
+            f"including the key {key_text(min(map(min, undecided)))}: {why}"
         )
     if not judged.observed:
         return (
@@ -420,12 +382,6 @@ def _unknown(judged: Judged) -> str | None:
     return None
 
 
-def _left_out(recorded: Recorded) -> str:
-    """Return the unchecked commands that name no keys although their replies depend on keys."""
-    asked = _keyless_commands(recorded)
-    return ", ".join(f"{name} ({asked[name]})" for name in TELLING if asked[name])
-
-
-def _keyless_commands(recorded: Recorded) -> Counter[str]:
+def keyless_commands(recorded: Recorded) -> Counter[str]:
     """Return how often each command was sent that did not become an operation."""
     return sum((Counter(event.what.asked) for event in recorded.events.of(TrafficSeen)), Counter())

@@ -1,16 +1,21 @@
-"""Commands of an application, their answers, and failovers in words."""
+"""Formats an application's commands, keys and replies for messages."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from harness.checkers.claims.findings import answered_by, ended
 from harness.history.operations import Pair
 from harness.history.script_events import as_sent
 
-CONNECTIONS: Final = 1_000_000  # processes with the same remainder are of one connection
-WORDS: Final = 48  # characters of a command, after its name and key
-ANSWER: Final = 80
+CONNECTIONS: Final = 1_000_000  # processes with the same remainder belong to one connection
+MAX_ARGUMENT_CHARS: Final = 48  # of a command's key, and of its other arguments together
+MAX_REPLY_CHARS: Final = 80
+MAX_NESTED: Final = 3  # commands that are shown of a transaction or script
+_DIGEST: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
+Words = Sequence[Any]
+WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed
 
 
 def connection_of(pair: Pair) -> int:
@@ -37,33 +42,67 @@ def is_error(reply: Any) -> bool:
     return False
 
 
-def told(pair: Pair) -> str:
-    """Return a command as the application sent it, shortened."""
-    words = as_sent(pair.value[1][0])
-    if words[0] == "EXEC":
-        inside = "; ".join(_command(each) for each in words[2][:3])
-        return f"MULTI {inside}{'; …' if len(words[2]) > 3 else ''} EXEC"
-    return _command(words)
+def told(pair: Pair, writes_of: WritesOf = lambda words: ()) -> str:
+    """Return the command of an operation, see `command_text`."""
+    return command_text(pair.value[1][0], writes_of)
 
 
-def _command(words: Any) -> str:
-    texts = [word if isinstance(word, str) else repr(word[0])[1:-1] for word in words]
-    first, rest = " ".join(texts[:2]), " ".join(texts[2:])
-    if len(rest) > WORDS:
-        rest = f"{rest[:WORDS]}…"
-    return f"{first[:WORDS]} {rest}".rstrip()
+def command_text(words: Words, writes_of: WritesOf = lambda words: ()) -> str:
+    """Return a command in short, with binary values replaced by their size.
+
+    A script is named by the writes that it executed, or else by its keys.
+    """
+    name = str(words[0]).upper()
+    if name == "EXEC":
+        return f"MULTI {_joined([command_text(each, writes_of) for each in words[2]])} EXEC"
+    if not name.startswith(("EVAL", "FCALL")) or len(words) < 3:
+        return _plain(words)
+    script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(words)[1])}"
+    if writes := dict.fromkeys(_plain(each[:2]) for each in writes_of(words)):
+        return f"{script} ({_joined([*writes])})"
+    has_keys = len(words) > 3 and words[2] != "0"
+    return f"{script} on {_cut(_value(words[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
 
 
 def answer(pair: Pair) -> str:
-    """Return what an operation was answered."""
-    seen = pair.value[1][1]
-    if seen is None:
-        return "nil"
-    if seen in ([], ()):
-        return "nothing"
-    text = str(seen)
-    return text if len(text) <= ANSWER else f"{text[:ANSWER]}…"
+    """Return the reply of an operation, see `reply_text`."""
+    return reply_text(pair.value[1][1])
 
 
-def acknowledged(pair: Pair) -> str:
-    return f"acknowledged at {ended(pair)}{answered_by(pair)}"
+def reply_text(reply: Any) -> str:
+    """Return a reply in short, with binary values replaced by their size."""
+    return "nothing" if reply in ([], ()) else _cut(_reply(reply), MAX_REPLY_CHARS)
+
+
+def _reply(reply: Any) -> str:
+    if is_error(reply):
+        return f"the error {reply[0][1]}"
+    if isinstance(reply, list | tuple):
+        return f"[{', '.join(map(_reply, reply[:MAX_REPLY_CHARS]))}]"
+    return "nil" if reply is None else _value(reply) if isinstance(reply, str) else str(reply)
+
+
+def _plain(words: Words) -> str:
+    name, *arguments = map(_value, words[: MAX_ARGUMENT_CHARS + 2])
+    parts = "".join(arguments[:1]), " ".join(arguments[1:])
+    return " ".join([name.upper(), *(_cut(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
+
+
+def _value(word: Any) -> str:
+    """Return an argument or a string in a reply. Histories store an argument that is not UTF-8 as a
+    list of one Latin-1 string, and a long value as its beginning with a digest."""
+    is_text = isinstance(word, str)
+    text = word if is_text else str(word[0])
+    digest = _DIGEST.fullmatch(text)
+    start = " ".join((digest[1] if digest else text).split())
+    if is_text and start.isprintable():
+        return f"{start}…" if digest else start or '""'
+    return f"<{digest[2] if digest else len(text)} bytes>"
+
+
+def _joined(commands: Sequence[str]) -> str:
+    return "; ".join([*commands[:MAX_NESTED], *(["…"] if commands[MAX_NESTED:] else [])])
+
+
+def _cut(text: str, max_chars: int) -> str:
+    return text if len(text) <= max_chars else f"{text[:max_chars]}…"

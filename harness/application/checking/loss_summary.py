@@ -1,48 +1,96 @@
-"""The lost writes of an application as a short table: which node had them, which keys they changed,
-and what happened to the database then.
+"""Summarizes an application's lost writes by their effect on its keys.
 
-An application loses them by the thousand, and who reads of it wants to know which orders are gone.
-So writes that one node acknowledged in one term as the primary are a line, and keys whose names
-only differ in a number or the like are told together.
+An application loses writes by the thousand, and the reader wants to know which data is affected. So
+the writes are grouped by the term of the primary that acknowledged them, and their keys by name
+pattern and effect: "4 session:* keys reverted". Long-lived keys come first, since a lost cache
+entry matters less than a lost order.
 """
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 import msgspec
 
-from harness.application.checking.formatting import told
+from harness.application.checking.effects import Effect, Lost
+from harness.application.checking.formatting import key_text, told
 from harness.checkers.claims.promotions import Promotions, promoted
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 
-ALIKE_MAX: Final = 8  # kinds of keys that are told of each term
-NAMED: Final = 4  # of these in a sentence
-KEYS_MAX: Final = 1000  # keys that are told of each kind
+MAX_GROUPS: Final = 8  # of keys, for each term
+MAX_GROUPS_IN_LINE: Final = 4
+MAX_KEYS: Final = 1000  # that are listed of each group
+MAX_PATTERN_CHARS: Final = 48
+NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
+_TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
-_AGAIN: Final = re.compile(r"\*([-_.]\*)+")  # such as a UUID
+_REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # as in a UUID
+_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60), ("s", 1)
+_VERBS: Final = {  # for one key, and for several
+    "missing": ("is missing", "are missing"),
+    "reverted": ("reverted", "reverted"),
+    "came-back": ("came back", "came back"),
+    "ttl-reverted": ("lost a TTL change", "lost a TTL change"),
+    None: ("lost a write", "lost writes"),
+}
 
 
 class Alike(msgspec.Struct, kw_only=True):
-    """Keys whose names are alike, and whose writes are lost. `name`: with * for what differs;
-    `count`: how many; `keys`: the first of them; `writes`: how many; `first`: one of these."""
+    """Keys with similar names on which lost writes had the same effect.
+
+    Attributes:
+        name: The pattern of their names, with * for the parts that differ.
+        count: The number of keys.
+        keys: The first `MAX_KEYS` of them.
+        writes: The number of lost writes to them.
+        first: The first of these writes.
+        effect: What the loss did to the keys; None if that is not known.
+        ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
+    """
 
     name: str
     count: int = 0
     keys: list[str] = []
     writes: int = 0
     first: str
+    effect: Effect | None = None
+    ttl_s: int | None = None
+
+    @property
+    def ttl(self) -> str:
+        """The longest TTL as a text; empty if it is not known."""
+        if self.ttl_s is None:
+            return "none" if self.effect else ""
+        unit, seconds = next(each for each in _UNITS if self.ttl_s >= 2 * each[1] or each[1] == 1)
+        return f"{round(self.ttl_s / seconds)} {unit}"
+
+    def __str__(self) -> str:
+        name = self.keys[0] if self.count == 1 else self.name
+        if len(name) > MAX_PATTERN_CHARS or not name.isprintable():
+            name = self.name[:MAX_PATTERN_CHARS].encode("unicode_escape").decode()
+            name += "…" * (len(self.name) > MAX_PATTERN_CHARS)
+        deleted, verb = "deleted " * (self.effect == "came-back"), _VERBS[self.effect]
+        if self.count == 1:
+            return f"the {deleted}key {name} {verb[0]}"
+        return f"{self.count:,} {deleted}{name} keys {verb[1]}"
 
 
 class Term(msgspec.Struct, kw_only=True):
-    """The lost writes that a node acknowledged in one term as the primary, between two times.
-    `next`: which node became the primary then, and when; it may be the same one, if it had ended.
-    `faults`: those that stood meanwhile, each with its number and its beginning; `others`: how many
-    keys are not told."""
+    """The lost writes that a node acknowledged during one term as the primary.
+
+    Attributes:
+        from_s: When the first of them was acknowledged.
+        until_s: When the last of them was acknowledged.
+        next: The next primary and when it was promoted; the same node if it restarted.
+        faults: The faults that were active meanwhile, each with its number and start time.
+        alike: The groups of affected keys, long-lived keys first.
+        others: The number of keys in further groups.
+    """
 
     node: str
     from_s: float
@@ -61,83 +109,108 @@ class Term(msgspec.Struct, kw_only=True):
 
     @property
     def then(self) -> str:
-        """A clause, which says who was the next primary; empty if none is known."""
+        """A clause that names the next primary; empty if none is known."""
         return "" if self.next is None else promoted(self.node, *self.next)
 
     def __str__(self) -> str:
-        named, left = self.alike[:NAMED], self.others + sum(k.count for k in self.alike[NAMED:])
-        keys = [f"{k.count:,} keys like {k.name}" if k.count > 1 else k.keys[0] for k in named]
-        keys += [counted(left, "other key")] if left else []
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
         during = f", during {faults}" if faults else ""
-        return f"{', '.join(keys)}: {self.acknowledged}{during}{self.then}"
+        effects = described(self.alike, MAX_GROUPS_IN_LINE, self.others)
+        writes = counted(self.writes, "write")
+        return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
+
+
+def described(groups: Sequence[Alike], most: int, others: int = 0) -> str:
+    """Return `4 session:* keys reverted, 2 deleted cart:* keys came back, and 7 other keys lost
+    writes`. `most`: groups to name; `others`: keys in groups that are not passed."""
+    others += sum(group.count for group in groups[most:])
+    rest = [f"and {counted(others, 'other key')} lost writes"] if others else []
+    return ", ".join([*map(str, groups[:most]), *rest])
 
 
 def alike(key: str) -> str:
-    """Return the name of a key with * for each part that has a digit."""
-    return _AGAIN.sub("*", _VARIES.sub("*", key))
+    """Return the name of a key with * for each random token and each part that has a digit."""
+    return _REPEATED.sub("*", _VARIES.sub("*", _TOKEN.sub("*", key)))
 
 
-def terms(recorded: Recorded, lost: Iterable[tuple[Pair, Collection[bytes], Pair]]) -> list[Term]:
-    """Return lost writes by term. `lost`: each with keys, and the operation that shows the loss;
-    one write may come several times, with other keys."""
-    writes: dict[int, tuple[Pair, set[bytes], int]] = {}
-    for write, keys, shown in lost:
-        seen = (shown.done or shown.invoke).time
-        _, known, first = writes.setdefault(write.invoke.index, (write, set(), seen))
-        known.update(keys)
-        writes[write.invoke.index] = write, known, min(first, seen)
+def terms(
+    recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = told
+) -> list[Term]:
+    """Return lost writes, each given once, by term. `describe`: formats a command."""
     promotions = Promotions(recorded)
-    by_term: dict[tuple[str, int], list[tuple[Pair, set[bytes], int]]] = {}
-    for each in sorted(writes.values(), key=lambda each: _acknowledged(each[0])):
-        node = (each[0].done or each[0].invoke).node or ""
-        term = promotions.term(node, _acknowledged(each[0]))
-        by_term.setdefault((node, term), []).append(each)
-    return [_term(recorded, node, its, promotions) for (node, _), its in by_term.items()]
+    by_term: dict[tuple[str, int], list[Lost]] = {}
+    for each in sorted(lost, key=_acknowledged):
+        node = (each.write.pair.done or each.write.pair.invoke).node or ""
+        by_term.setdefault((node, promotions.term(node, _acknowledged(each))), []).append(each)
+    found = []
+    for (node, _), writes in by_term.items():
+        begin, end = writes[0].write.pair.invoke.time, _acknowledged(writes[-1])
+        shown = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
+        after, groups = promotions.after(node, begin, shown), key_groups(writes, describe)
+        found.append(
+            Term(
+                node=node,
+                from_s=_acknowledged(writes[0]) / 1e9,
+                until_s=end / 1e9,
+                writes=len(writes),
+                next=None if after is None else (after[1], after[0] / 1e9),
+                faults=list(_active_faults(recorded, begin, end if after is None else after[0])),
+                alike=groups[:MAX_GROUPS],
+                others=sum(group.count for group in groups[MAX_GROUPS:]),
+            )
+        )
+    return found
 
 
-def _acknowledged(write: Pair) -> int:
-    return (write.done or write.invoke).time
+def key_groups(lost: Iterable[Lost], describe: Callable[[Pair], str] = told) -> list[Alike]:
+    """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
+    of a similar lifetime the largest group."""
+    groups: dict[tuple[str, Effect | None], Alike] = {}
+    group_of: dict[bytes, Alike] = {}
+    for each in lost:
+        counted_in = set[int]()
+        for key in sorted(each.keys):
+            group, loss = group_of.get(key), each.losses.get(key)
+            if group is None:
+                text, effect = key_text(key), loss and loss.effect_at(each.shown.value[3])
+                name = alike(text)
+                if (name, effect) not in groups:
+                    first = describe(each.write.pair)
+                    groups[name, effect] = Alike(name=name, first=first, effect=effect, ttl_s=0)
+                group = group_of[key] = groups[name, effect]
+                group.count += 1
+                if len(group.keys) < MAX_KEYS:
+                    group.keys.append(text)
+            group.writes += id(group) not in counted_in
+            counted_in.add(id(group))
+            ttl_s = _ttl_s(each, key)
+            group.ttl_s = None if ttl_s is None or group.ttl_s is None else max(ttl_s, group.ttl_s)
+    return sorted(groups.values(), key=lambda group: (-_magnitude(group.ttl_s), -group.count))
 
 
-def _term(
-    recorded: Recorded, node: str, its: list[tuple[Pair, set[bytes], int]],
-    promotions: Promotions,
-) -> Term:  # fmt: skip
-    begin, end = its[0][0].invoke.time, _acknowledged(its[-1][0])
-    seen = min(shown for _, _, shown in its)
-    after = promotions.after(node, begin, seen)
-    kinds = _kinds((write, key) for write, keys, _ in its for key in sorted(keys))
-    return Term(
-        node=node,
-        from_s=_acknowledged(its[0][0]) / 1e9,
-        until_s=end / 1e9,
-        writes=len(its),
-        next=None if after is None else (after[1], after[0] / 1e9),
-        faults=list(_stood(recorded, begin, end if after is None else after[0])),
-        alike=kinds[:ALIKE_MAX],
-        others=sum(kind.count for kind in kinds[ALIKE_MAX:]),
-    )
+def longevity(lost: Lost) -> float:
+    """Return a number that is greater for a lost write to longer-lived keys."""
+    return max((_magnitude(_ttl_s(lost, key)) for key in lost.keys), default=0)
 
 
-def _kinds(written: Iterable[tuple[Pair, bytes]]) -> list[Alike]:
-    """Return the keys of writes by the look of their names, the most numerous kind first."""
-    found: dict[str, Alike] = {}
-    known: set[bytes] = set()
-    for write, key in written:
-        text = key.decode("utf-8", "backslashreplace")
-        name = alike(text)
-        kind = found.setdefault(name, Alike(name=name, first=told(write)))
-        kind.writes += 1
-        if key not in known:
-            known.add(key)
-            kind.count += 1
-            if len(kind.keys) < KEYS_MAX:
-                kind.keys.append(text)
-    return sorted(found.values(), key=lambda kind: -kind.count)
+def _ttl_s(lost: Lost, key: bytes) -> int | None:
+    """Return for how long a key lives after a lost write; None if it has no TTL."""
+    loss = lost.losses.get(key)
+    if loss is None:
+        return None
+    seconds: int = round((max(loss.expected_until, loss.actual_until) - lost.write.value[2]) / 1000)
+    return None if seconds > NO_TTL_S else max(seconds, 0)
 
 
-def _stood(recorded: Recorded, begin: int, end: int) -> Iterator[tuple[str, int, float]]:
+def _magnitude(ttl_s: int | None) -> float:
+    return math.inf if ttl_s is None else len(str(ttl_s))
+
+
+def _acknowledged(lost: Lost) -> int:
+    return (lost.write.pair.done or lost.write.pair.invoke).time
+
+
+def _active_faults(recorded: Recorded, begin: int, end: int) -> Iterator[tuple[str, int, float]]:
     for fault, healed in recorded.events.faults():
         until = None if healed is None else healed.ended or healed.time
         if fault.happened and fault.time <= end and (until is None or until >= begin):

@@ -102,12 +102,13 @@ class WriteCoverage:
 
     Attributes:
         written_keys: The number of keys with acknowledged writes.
+        untraced_calls: The number of answered script calls whose commands were not observed.
         unchecked_keys: The number of keys with unchecked writes, by reason.
         unchecked_replies: The commands of which some reply was not compared with the model's.
     """
 
     def __init__(self, model: ServerModel, windows: Sequence[RiskWindow]) -> None:
-        self.written_keys = 0
+        self.written_keys = self.untraced_calls = 0
         self.unchecked_keys = Counter[str]()
         self.unchecked_replies: set[str] = set()
         self._model, self._windows = model, windows
@@ -159,6 +160,9 @@ class WriteCoverage:
                 self._unchecked[writes[op]][2].append(key)
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
+        self.untraced_calls += sum(
+            op.f == "script" and self._model.trace_of(op.value[0]) is None for op in answered
+        )
         self.unchecked_replies |= replay.skipped
         self.unchecked_replies.update(
             command_name(op.pair) for op in answered if op.call in calls and op.is_read

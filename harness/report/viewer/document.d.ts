@@ -598,10 +598,15 @@ declare namespace data {
   }
 
   /**
-   * The lost writes that a node acknowledged in one term as the primary, between two times.
-   * `next`: which node became the primary then, and when; it may be the same one, if it had ended.
-   * `faults`: those that stood meanwhile, each with its number and its beginning; `others`: how many
-   * keys are not told.
+   * The lost writes that a node acknowledged during one term as the primary.
+   *
+   * Attributes:
+   *     from_s: When the first of them was acknowledged.
+   *     until_s: When the last of them was acknowledged.
+   *     next: The next primary and when it was promoted; the same node if it restarted.
+   *     faults: The faults that were active meanwhile, each with its number and start time.
+   *     alike: The groups of affected keys, long-lived keys first.
+   *     others: The number of keys in further groups.
    */
   interface Term {
     node: string;

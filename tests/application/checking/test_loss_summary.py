@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from harness.application.checking.loss_summary import KEYS_MAX, alike, terms
+from harness.application.checking.effects import Lost
+from harness.application.checking.loss_summary import MAX_KEYS, alike, terms
+from harness.application.checking.operations import Done, by_database
 from harness.history.events import (
     FaultBegan,
     FaultEnded,
@@ -15,6 +17,7 @@ from harness.history.events import (
 )
 from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
+from targets.engine.model_recorded import RecordedCommands
 
 S = 1_000_000_000
 
@@ -24,7 +27,7 @@ S = 1_000_000_000
     [
         ("order:17", "order:*"), ("order:17:items", "order:*:items"), ("stock", "stock"),
         ("session:0b9c1e2a-77d1-4c1b-9f00-1a2b3c4d5e6f", "session:*"), ("{u7}.cart", "{*}.cart"),
-        ("rq:job:9f-x", "rq:job:*-x"),
+        ("rq:job:9f-x", "rq:job:*-x"), ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
     ],
 )  # fmt: skip
 def test_names_of_keys_are_alike_but_for_what_has_digits(key: str, name: str) -> None:
@@ -50,8 +53,11 @@ def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, o
     return Recorded(history)
 
 
-def lost(*pairs: tuple[Pair, Pair]) -> list[tuple[Pair, set[bytes], Pair]]:
-    return [(write, {write.value[1][0][1].encode()}, shown) for write, shown in pairs]
+def lost(*pairs: tuple[Pair, Pair]) -> list[Lost]:
+    def done(pair: Pair) -> Done:
+        return by_database([pair], RecordedCommands())["0"][0]
+
+    return [Lost(done(write), done(shown)) for write, shown in pairs]
 
 
 def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
@@ -73,9 +79,10 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
         ),
     )  # fmt: skip
     assert [str(each) for each in found] == [
-        "2 keys like order:*, stock: acknowledged by n1 from 3.000 s to 5.000 s, during "
-        "partition; n2 was promoted at 4.000 s",
-        "order:3: acknowledged by n2 at 6.500 s, during kill; n1 was promoted at 8.000 s",
+        "2 order:* keys lost writes, the key stock lost a write: 4 writes acknowledged by n1 from "
+        "3.000 s to 5.000 s, during partition; n2 was promoted at 4.000 s",
+        "the key order:3 lost a write: 1 write acknowledged by n2 at 6.500 s, during kill; "
+        "n1 was promoted at 8.000 s",
     ]
     assert [(kind.keys, kind.writes, kind.first) for kind in found[0].alike] == [
         (["order:1", "order:2"], 2, "SET order:1 paid"), (["stock"], 2, "SET stock paid")
@@ -111,7 +118,7 @@ def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -
 
 def test_many_keys_are_counted_and_some_are_told() -> None:
     shown = write(90, "n1", "x")
-    many = [(write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(KEYS_MAX + 5)]
+    many = [(write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(MAX_KEYS + 5)]
     (term,) = terms(recorded([(0, "n1", "primary")]), lost(*many))
     (kind,) = term.alike
-    assert (kind.count, len(kind.keys), kind.keys[0]) == (KEYS_MAX + 5, KEYS_MAX, "order:0")
+    assert (kind.count, len(kind.keys), kind.keys[0]) == (MAX_KEYS + 5, MAX_KEYS, "order:0")

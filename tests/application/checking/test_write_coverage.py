@@ -23,7 +23,7 @@ from tests.support.exploration import seeds
 FAILOVER_MS = 10_000
 FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
 NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
-READS = {"GET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER"}
+READS = {"GET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
 Sent = tuple[int, str, Any]  # a time in ms, a command, and its reply; ... if it has none
 # Enough checked writes for a verdict.
 FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
@@ -73,7 +73,7 @@ def test_an_unchecked_write_that_was_not_at_risk_is_only_listed(ms: int) -> None
     verdict = checked([*FILLER, (ms, "JSON.SET doc $ 1", "OK")], FAILOVER)["judged-keys"]
     assert verdict.valid is True
     assert "9 of 10 acknowledged writes were checked" in verdict.why
-    assert "no fault put the other 1 at risk: JSON.SET (1) on the key doc" in verdict.why
+    assert "no fault could have lost the other 1: JSON.SET (1) on the key doc" in verdict.why
 
 
 def test_writes_are_counted_and_not_keys() -> None:
