@@ -27,7 +27,13 @@ from harness.application.checking.formatting import (
     key_text,
     told,
 )
-from harness.application.checking.loss_summary import described, key_groups, longevity, terms
+from harness.application.checking.loss_summary import (
+    described,
+    key_groups,
+    longevity,
+    successor,
+    terms,
+)
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
 from harness.application.checking.replay import Replay
@@ -129,6 +135,8 @@ class Judgement:
                 search.found.wrong += _waited_for_too_many(recorded, operations)
             if replay.doubts or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
+            if search.found.lost:
+                replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
             self._explain(judged, operations, unknown)
             judged.operations += len(operations)
@@ -266,9 +274,15 @@ class KeptWrites:
         for each in sorted(lost, key=longevity, reverse=True):
             write, shown = each.write.pair, each.shown.pair
             rows = [(write, describe(write)), (shown, _with_reply(shown, describe, recorded))]
+            node = (write.done or write.invoke).node or ""
+            shown_at = (shown.done or shown.invoke).time
+            after = successor(promotions, node, write.invoke.time, shown_at)
+            # The counterexample of a stale primary's write begins with the promotion.
+            start = after[0] if after is not None and after[0] < write.invoke.time else None
             findings.report(
                 LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
-                promotion=_replaced(promotions, write, shown), effects=effects, total=len(lost),
+                promotion="" if after is None else promoted(node, after[1], after[0] / 1e9),
+                time=start, effects=effects, total=len(lost),
             )  # fmt: skip
         evidence["lost_commands"] = _by_command(lost)
         evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
@@ -334,13 +348,6 @@ def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
         }
         for name, some in sorted(writes.items())
     ]
-
-
-def _replaced(promotions: Promotions, write: Pair, shown: Pair) -> str:
-    """Return a clause that names the node that was promoted between a write and its loss."""
-    node = (write.done or write.invoke).node or ""
-    after = promotions.after(node, write.invoke.time, (shown.done or shown.invoke).time)
-    return "" if after is None else promoted(node, after[1], after[0] / 1e9)
 
 
 def _is_undelivered(lost: Lost) -> bool:

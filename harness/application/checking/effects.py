@@ -61,7 +61,7 @@ class Lost(NamedTuple):
 
     @property
     def keys(self) -> Iterable[bytes]:
-        return self.losses or self.write.keys
+        return self.losses or self.write.keys or self.shown.keys  # a flush names no keys
 
 
 def visible(losses: Mapping[bytes, KeyLoss], op: Done) -> dict[bytes, KeyLoss]:

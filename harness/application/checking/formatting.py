@@ -58,7 +58,9 @@ def command_text(words: Words, writes_of: WritesOf = lambda words: ()) -> str:
     if not name.startswith(("EVAL", "FCALL")) or len(words) < 3:
         return _plain(words)
     script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(words)[1])}"
-    if writes := dict.fromkeys(_plain(each[:2]) for each in writes_of(words)):
+    if writes := dict.fromkeys(
+        _plain([str(each[0]).upper(), *each[1:2]]) for each in writes_of(words)
+    ):
         return f"{script} ({_joined([*writes])})"
     has_keys = len(words) > 3 and words[2] != "0"
     return f"{script} on {_cut(_value(words[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
@@ -85,7 +87,7 @@ def _reply(reply: Any) -> str:
 def _plain(words: Words) -> str:
     name, *arguments = map(_value, words[: MAX_ARGUMENT_CHARS + 2])
     parts = "".join(arguments[:1]), " ".join(arguments[1:])
-    return " ".join([name.upper(), *(_cut(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
+    return " ".join([name, *(_cut(part, MAX_ARGUMENT_CHARS) for part in parts if part)])
 
 
 def _value(word: Any) -> str:

@@ -30,7 +30,7 @@ NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
 _TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
 _REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # as in a UUID
-_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60), ("s", 1)
+_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
 _VERBS: Final = {  # for one key, and for several
     "missing": ("is missing", "are missing"),
     "reverted": ("reverted", "reverted"),
@@ -66,7 +66,7 @@ class Alike(msgspec.Struct, kw_only=True):
         """The longest TTL as a text; empty if it is not known."""
         if self.ttl_s is None:
             return "none" if self.effect else ""
-        unit, seconds = next(each for each in _UNITS if self.ttl_s >= 2 * each[1] or each[1] == 1)
+        unit, seconds = next((each for each in _UNITS if self.ttl_s >= 2 * each[1]), ("s", 1))
         return f"{round(self.ttl_s / seconds)} {unit}"
 
     def __str__(self) -> str:
@@ -108,13 +108,18 @@ class Term(msgspec.Struct, kw_only=True):
         return f"acknowledged by {self.node} {when}"
 
     @property
+    def during(self) -> str:
+        """The preposition for the faults, which may have ended before a stale primary's writes."""
+        return "after" if self.next is not None and self.next[1] < self.from_s else "during"
+
+    @property
     def then(self) -> str:
         """A clause that names the next primary; empty if none is known."""
         return "" if self.next is None else promoted(self.node, *self.next)
 
     def __str__(self) -> str:
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
-        during = f", during {faults}" if faults else ""
+        during = f", {self.during} {faults}" if faults else ""
         effects = described(self.alike, MAX_GROUPS_IN_LINE, self.others)
         writes = counted(self.writes, "write")
         return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
@@ -146,20 +151,28 @@ def terms(
     for (node, _), writes in by_term.items():
         begin, end = writes[0].write.pair.invoke.time, _acknowledged(writes[-1])
         shown = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
-        after, groups = promotions.after(node, begin, shown), key_groups(writes, describe)
+        after, groups = successor(promotions, node, begin, shown), key_groups(writes, describe)
+        if after is not None:  # the faults of interest are those that led to the promotion
+            begin, end = min(begin, after[0]), after[0]
         found.append(
             Term(
                 node=node,
                 from_s=_acknowledged(writes[0]) / 1e9,
-                until_s=end / 1e9,
+                until_s=_acknowledged(writes[-1]) / 1e9,
                 writes=len(writes),
                 next=None if after is None else (after[1], after[0] / 1e9),
-                faults=list(_active_faults(recorded, begin, end if after is None else after[0])),
+                faults=list(_active_faults(recorded, begin, end)),
                 alike=groups[:MAX_GROUPS],
                 others=sum(group.count for group in groups[MAX_GROUPS:]),
             )
         )
     return found
+
+
+def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple[int, str] | None:
+    """Return when which node replaced the node that acknowledged a lost write. That was before the
+    write if the node was a stale primary. `sent`, `shown`: the times of the write and the read."""
+    return promotions.instead(node, sent) or promotions.after(node, sent, shown)
 
 
 def key_groups(lost: Iterable[Lost], describe: Callable[[Pair], str] = told) -> list[Alike]:
@@ -185,7 +198,10 @@ def key_groups(lost: Iterable[Lost], describe: Callable[[Pair], str] = told) -> 
             counted_in.add(id(group))
             ttl_s = _ttl_s(each, key)
             group.ttl_s = None if ttl_s is None or group.ttl_s is None else max(ttl_s, group.ttl_s)
-    return sorted(groups.values(), key=lambda group: (-_magnitude(group.ttl_s), -group.count))
+    return sorted(
+        groups.values(),
+        key=lambda group: (-_magnitude(group.ttl_s), -group.count, -(group.ttl_s or 0)),
+    )
 
 
 def longevity(lost: Lost) -> float:

@@ -21,6 +21,7 @@ from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
 from harness.application.checking.transfers import carries_data
 from harness.checkers.write_risk import RiskWindow
+from harness.history.columns import OPEN
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"
@@ -78,6 +79,15 @@ class TrackingReplay(Replay):
     def skipped(self) -> set[str]:
         """The commands of which the model did not compare some reply."""
         return self._keyspace.skipped
+
+    def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
+        """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
+        up on their keys because of a loss, but the analysis of the loss followed them."""
+        first = min((op.ret for op in self.doubts), default=OPEN)
+        followed = (op for op in operations if op.is_read or (op.is_scripted and op.f != "other"))
+        for op in followed:
+            for key in op.keys if op.ret >= first else ():
+                self.unknown_at.get(key, {}).pop(op.call, None)
 
     def listing_covers(self, key: bytes) -> bool:
         """Return whether a final KEYS would have contradicted a key that was not read itself."""

@@ -89,6 +89,17 @@ def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
     ]  # fmt: skip
 
 
+def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:
+    run = recorded(
+        [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary")],
+        (2, FaultBegan(fault="partition", number=0)),
+        (6, FaultEnded(fault="partition", number=0, effective=True)),
+        (7, FaultBegan(fault="pause", number=1)),
+    )
+    (term,) = terms(run, lost((write(8, "n1", "a"), write(20, "n2", "a"))))
+    assert str(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
+
+
 def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> None:
     run = recorded(
         [(0, "n1", "primary"), (4, "n1", None), (5, "n1", "primary"), (9, "n2", "primary")]
