@@ -11,7 +11,7 @@ reply that the clock, randomness or iteration order allow, so these never count 
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from harness.application.confirmation.server import FreshServer
 from harness.application.recording.values import commands_in
 from harness.history.columns import freeze
 from harness.history.confirmation_events import Outcome, ReplayedReply
+from harness.history.script_events import ScriptCall, decoded_call, encoded_call
 
 # Expiry times that `Keyspace.until` does not reveal: those of fields, and those already past.
 _HIDDEN_EXPIRY: Final = frozenset(
@@ -32,12 +33,24 @@ _HIDDEN_EXPIRY: Final = frozenset(
 _RETURNS_TIME: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")  # ends of command names
 
 
+def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the scripts of a recording for the model of a replay.
+
+    A trace is what a script executed in the recorded run. After a lost write it contradicts the
+    fault-free data of the replay, even if the script's reply is the same, and the loss would look
+    like a model defect.
+    """
+    calls = {name: decoded_call(text) for name, text in scripts.items() if name.startswith("#")}
+    return {**scripts, **{n: encoded_call(ScriptCall(library=c.library)) for n, c in calls.items()}}
+
+
 class Comparison:
     """The replay of one database's operations."""
 
     def __init__(self, model: ServerModel, server: FreshServer, operations: Sequence[Done]) -> None:
         self._model, self._server, self._operations = model, server, operations
         self._keyspace: Keyspace = model.keyspace()
+        self._keys = {key for op in operations for key in op.keys}
         called = [op.value[2] for op in operations]
         self._duration_ms = max(called, default=0) - min(called, default=0)
         self._diverged: set[bytes] = set()  # keys whose replay differs from the recorded run
@@ -60,6 +73,9 @@ class Comparison:
             outcome = self._compare(op, replayed, is_counterexample=op.call in counterexamples)
             if not op.is_read:
                 self._track_write(op, replayed)
+            if self._keyspace.unbounded:  # a script may have written any key
+                self._keyspace.unbounded = False
+                self._keyspace.forget(self._keys)
             if outcome == "model-defect" or op.call in counterexamples:
                 yield ReplayedReply(op.call, outcome, reply)
 

@@ -2,6 +2,7 @@
 
 Only commands that the model knows and that name keys are sent, which excludes administrative
 commands. MIGRATE is excluded by name, and an ACL denies it and administrative commands to scripts.
+MOVE and COPY with DB are not sent, because the replay has one database.
 Every command is sent inside MULTI, where blocking commands return immediately.
 """
 
@@ -20,9 +21,10 @@ from harness.application.recording.resp import Words, reply_of
 from harness.application.recording.server import Server
 from harness.application.recording.values import commands_in
 from harness.history.application_events import TrafficSeen
+from harness.history.script_events import as_sent, call_number, decoded_call
 
 REPLY_TIMEOUT_S: Final = 5.0
-_NEVER_SENT: Final = KEYLESS | SWEEPING | {b"MIGRATE", b"RESTORE-ASKING"}
+_NEVER_SENT: Final = KEYLESS | SWEEPING | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
 _RESTRICT: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
 _NONDETERMINISTIC: Final = ("time", "ttl", "rand", "spop", "scan", "xadd", "xclaim", "xautoclaim")
 
@@ -73,6 +75,7 @@ class FreshServer:
         self._watchers: dict[int, _Connection] = {}  # by the index of the EXEC
         self._exec_of: dict[str, int] = {}  # by the number of the WATCH
         self._runs_scripts = False
+        self._library: str | None = None
 
     def close(self) -> None:
         self._open.close()
@@ -82,7 +85,8 @@ class FreshServer:
         restricted, migrate, _ = self._main.send(
             _RESTRICT, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
         )
-        self._runs_scripts = restricted == b"OK" or migrate == [None]
+        # The restriction also denies ACL, so it succeeds only the first time.
+        self._runs_scripts = self._runs_scripts or restricted == b"OK" or migrate == [None]
         self._exec_of = {
             number: op.call
             for op in operations
@@ -91,10 +95,17 @@ class FreshServer:
         }
 
     def can_send(self, op: Done) -> bool:
+        """Return whether an operation may be replayed; if so, load the library that it calls."""
         words = op.value[0]
         if op.f == "other":
             return False
-        return op.whole or words[0] == "WATCH" or all(map(self._is_safe, commands_in(words)))
+        if op.whole or words[0] == "WATCH":
+            return True
+        commands = commands_in(words)
+        functions = [each for each in commands if str(each[0]).startswith("FCALL")]
+        if not all(map(self._is_safe, commands)) or len({*map(self._source, functions)}) > 1:
+            return False
+        return all(map(self._load, functions))
 
     def is_deterministic(self, op: Done) -> bool:
         """Return whether an operation has no script whose effects may differ in a replay."""
@@ -105,7 +116,7 @@ class FreshServer:
     def send(self, op: Done) -> Any:
         """Execute an operation that `can_send` allows; return the reply in the history's form."""
         if time.monotonic() > self._deadline:
-            raise TimeoutError("the time budget was used up")
+            raise TimeoutError("the time budget for replaying the commands was used up")
         self.sent += 1
         words, recorded = op.value[:2]
         if op.whole:
@@ -145,17 +156,29 @@ class FreshServer:
         if _is_call(words):
             return self._runs_scripts and self._source(words) is not None
         use = None if command[0].upper() in _NEVER_SENT else self._model.use_of(command)
-        return use is not None and bool(use[1])
+        leaves = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
+        return use is not None and bool(use[1]) and not leaves
 
     def _source(self, words: Sequence[Any]) -> str | None:
-        """Return the text of a call's script, if it was recorded. Functions are not replayed."""
-        sha = str(words[1]).partition("#")[0]  # a call's number may follow
-        return self._traffic.scripts.get(sha) if words[0].startswith("EVALSHA") else None
+        """Return the text of a call's script, or of its function's library, if it was recorded."""
+        scripts = self._traffic.scripts
+        if len(words) > 1 and words[0].startswith("EVALSHA"):
+            return scripts.get(as_sent(words)[1])
+        return scripts.get(decoded_call(scripts.get(f"#{call_number(words)}", "")).library or "")
+
+    def _load(self, words: Sequence[Any]) -> bool:
+        """Load the library of a function call, unless it is the last one that was loaded; return
+        whether the server has it."""
+        source = self._source(words)
+        if source != self._library:
+            commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _bytes(source))
+            self._library = source if type(self._main.send(*commands)[1]) is bytes else None
+        return self._library is not None
 
     def _request(self, words: Sequence[Any], recorded: Any) -> Words:
         """Return the command to send in place of a recorded command."""
-        command = [_bytes(word) for word in words]
-        if _is_call(words):
+        command = [_bytes(word) for word in as_sent(words)]
+        if command[0].startswith(b"EVALSHA"):
             command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(words))
         elif command[0].upper() == b"XADD" and type(recorded) is str and b"*" in command[2:]:
             command[command.index(b"*", 2)] = recorded.encode()  # the id came from the clock

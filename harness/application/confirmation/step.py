@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from harness.application.checking.search import Found
-from harness.application.confirmation.comparison import Comparison
+from harness.application.confirmation.comparison import Comparison, without_traces
 from harness.application.confirmation.selection import counterexamples, sequences
 from harness.application.confirmation.server import FreshServer
 from harness.application.running.final_read import connected
@@ -88,7 +88,7 @@ def _replay(run: RunContext, record: RunRecord, recorded: Recorded, found: Found
     address = run.env.control_address(run.env.nodes[0])
     connect = partial(connected, address, credentials_of(run.target))
     traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
-    model.learn(traffic.scripts)
+    model.learn(without_traces(traffic.scripts))
     replies: list[ReplayedReply] = []
     skipped = None
     server = FreshServer(connect, model, traffic, time.monotonic() + TIME_BUDGET_S)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from harness import campaign
 from harness.application.checking.operations import Done
-from harness.application.confirmation.comparison import Comparison
+from harness.application.confirmation.comparison import Comparison, without_traces
 from harness.application.confirmation.server import FreshServer
 from harness.application.confirmation.step import why_impossible
 from harness.application.running.final_read import connected
@@ -21,6 +21,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.confirmation_events import Replayed
 from harness.history.operations import Op, Pair
 from harness.history.record import Results
+from harness.history.script_events import ScriptCall, encoded_call
 from harness.results import Run
 from harness.spec import Spec
 from targets.engine.model_keyspace import Keyspace
@@ -41,6 +42,15 @@ while time.monotonic() < end:
     client.send([["SET", f"{{p}}order:{(number := number + 1)}", "paid"]])
     time.sleep(0.02)
 """
+
+SCRIPTS = {
+    "config": "return redis.acl_check_cmd('MIGRATE', 'h', 1, 'k', 0, 1) and 1 or 0",
+    "default": "if not redis.call('GET', KEYS[1]) then redis.call('SET', KEYS[1], 0) end return 1",
+    "library": "#!lua name=l\nredis.register_function('get', "
+    "function(keys) return redis.call('GET', keys[1]) end)",
+    "#1": encoded_call(ScriptCall(trace=[["GET", "k"], ["SET", "k", "0"]])),
+    "#2": encoded_call(ScriptCall(trace=[["GET", "k"]], library="library")),
+}
 
 
 def run(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
@@ -116,19 +126,18 @@ def operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> Do
     return Done(f, value, True, index, index, names, False, pair, 0)
 
 
-@pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory):
-    with redis_server(tmp_path_factory.mktemp("server")) as number:
+@pytest.fixture
+def port(tmp_path: Path):
+    with redis_server(tmp_path) as number:
         yield number
 
 
 @pytest.fixture
 def server(port: int):
-    scripts = {"config": "return redis.acl_check_cmd('MIGRATE', 'h', 1, 'k', 0, 1) and 1 or 0"}
     made = FreshServer(
         lambda: connected(("127.0.0.1", port), Credentials()),
         RecordedCommands.of("Redis 7.0.15"),
-        TrafficSeen(scripts=scripts),
+        TrafficSeen(scripts=SCRIPTS),
         deadline=float("inf"),
     )
     made.begin([])
@@ -160,6 +169,20 @@ def test_only_a_deterministic_difference_confirms(server: FreshServer, steps, ou
 
 
 @pytest.mark.real
+@pytest.mark.parametrize(
+    ("call", "reply", "outcome"),
+    [("EVALSHA default#1 1 k", 1, "inconclusive"), ("FCALL get#2 1 k", None, "confirmed")],
+)
+def test_a_script_that_saw_a_loss_is_no_model_defect(server, call, reply, outcome) -> None:
+    operations = [operation(0, "write", "SET k v", "OK"), operation(1, "script", call, reply)]
+    model = RecordedCommands.of("Redis 7.0.15")
+    model.learn(without_traces(SCRIPTS))
+    assert [each.outcome for each in Comparison(model, server, operations).replies({1})] == [
+        outcome
+    ]
+
+
+@pytest.mark.real
 def test_a_watch_is_replayed(server: FreshServer) -> None:
     operations = [
         operation(0, "read", "WATCH 1 k", "OK"),
@@ -172,7 +195,8 @@ def test_a_watch_is_replayed(server: FreshServer) -> None:
 
 @pytest.mark.real
 def test_administrative_commands_and_migrate_are_never_sent(server: FreshServer) -> None:
-    for text in ("migrate h 1 k 0 1", "CONFIG SET dir k", "REPLICAOF h 1", "SHUTDOWN", "NEW k"):
+    others = "SHUTDOWN", "NEW k", "MOVE k 1", "COPY k l DB 1", "FUNCTION FLUSH", "FCALL f#9 1 k"
+    for text in ("migrate h 1 k 0 1", "CONFIG SET dir k", "REPLICAOF h 1", *others):
         alone = operation(0, "write", text, "OK")
         inside = replace(alone, f="exec", value=(("EXEC", (), (("GET", "k"), alone.value[0])),))
         assert not server.can_send(alone)
