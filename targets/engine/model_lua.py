@@ -90,12 +90,12 @@ class Interpretation(Call):
         self._source = analysed(program.text)
         self._note_use = note_use
         self._next_site = 0
-        self._failed = False
+        self._failed = self._read_only = False
 
     def interpret(self, command: Command, *, failed: bool) -> None:
         """Run the program. `failed`: the recorded reply is an error, so any command may have ended
         the script."""
-        self._failed = failed
+        self._failed, self._read_only = failed, command[0].upper().endswith(b"_RO")
         interpreter = _interpreter()
         script = _compiled(self._program, self.version)
         interpreter.on_unspecified = self._stop
@@ -143,7 +143,7 @@ class Interpretation(Call):
         number, command = _unmarked(command)
         entry = find(self.table, command)
         keys = keys_named(entry, command)
-        if entry is None or keys is None or entry.noscript or (entry.write and self.deny):
+        if entry is None or keys is None or entry.noscript or self._is_refused(entry, command):
             self._stop(f"{command[0].decode('latin-1').upper()} in a script")
             return _STOPPED
         if self._trace is not None:
@@ -157,6 +157,18 @@ class Interpretation(Call):
             self._next_site = number + 1
         site = _UNKNOWN_SITE if number is None else self._source.sites[number]
         return self._execute(entry, command, keys, site)
+
+    def _is_refused(self, entry: CommandSpec[Any], command: Command) -> bool:
+        """Return whether the server may have refused a write because the script is read-only.
+        MONITOR does not show a refused command."""
+        if not entry.write:
+            return False
+        if self._read_only or self.deny:
+            return True
+        if self._trace is None:
+            return self._failed and b"no-writes" in self._program.text
+        is_traced = _is_same(command, self._trace[self.executed : self.executed + 1])
+        return not is_traced and b"no-writes" in self._program.text
 
     def _execute(
         self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site

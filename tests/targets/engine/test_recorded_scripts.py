@@ -51,6 +51,15 @@ def test_a_script_may_delete_any_key_of_its_database(text):
         assert fits(keyspace, "read", ("GET", gone), None)
 
 
+@pytest.mark.parametrize("call", ["call", "pcall"])
+def test_a_read_only_script_cannot_write(call):
+    text = f"if redis.call('exists', KEYS[1]) == 1 then return redis.{call}('del', KEYS[1]) end"
+    keyspace = MODEL.keyspace()
+    assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
+    assert fits(keyspace, "script", ("EVAL_RO", text, "1", "k"), (("error", "ERR"),))
+    assert not fits(keyspace, "read", ("GET", "k"), None)
+
+
 def test_what_a_script_has_flushed_can_be_put_back():
     keyspace = MODEL.keyspace()
     assert fits(keyspace, "write", ("SET", "k", "1"), "OK")
