@@ -132,7 +132,7 @@ class Judgement:
             replay.run(operations)
             search.found.wrong += replay.miscounts
             if not foreign:  # existing servers may have replicas that the run does not know
-                search.found.wrong += _waited_for_too_many(recorded, operations)
+                search.found.wrong += _impossible_waits(recorded, operations)
             if replay.doubts or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
             if search.found.lost:
@@ -163,12 +163,12 @@ class Judgement:
         """Decide the replies that a replay could not explain."""
         some = sorted([*operations, *replay.asked], key=lambda op: op.call)
         doubts, known = replay.doubts, search.found.count
-        if doubts and not self._went_back(search, some, doubts, unknown, failovers):
-            search.judge(some, doubts, unknown)
+        if doubts and not self._explained_by_failovers(search, some, doubts, unknown, failovers):
+            search.check(some, doubts, unknown)
         if replay.bound and search.found.count == known:
-            search.judge(some, replay.bound, unknown)
+            search.check(some, replay.bound, unknown)
 
-    def _went_back(
+    def _explained_by_failovers(
         self,
         search: Search,
         operations: list[Done],
@@ -187,7 +187,7 @@ class Judgement:
         if proven:
             found.lost += explained.lost
             found.stale += explained.stale
-            search.judge_some(explained.left, explained.doubts, unknown)
+            search.check_after_losses(explained.left, explained.doubts, unknown)
         elif proven is None:
             found.undecided.append(frozenset(key for op in doubts for key in op.keys))
         return proven is not False
@@ -208,7 +208,7 @@ def _prepared(
     return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
 
 
-def _waited_for_too_many(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:
+def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:
     """Yield the WAITs that report more replicas than exist."""
     found = None if recorded.record is None else recorded.record.found
     replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes

@@ -1,19 +1,19 @@
-"""Finds how much of a primary's data the next one had, for all keys at once.
+"""Finds the writes that each failover lost, for all keys at once.
 
-The next primary of an asynchronous replication has what the former one did until some moment, and
-nothing of what that did later. So one moment explains all losses of a failover, and it is found
-once, not for each key: what the former primary did is taken back, the last operation first, until
-the answers of the next one follow. Whatever one primary answered is replayed in its own order, also
-while another one answers already.
+With asynchronous replication, a new primary has the old primary's writes up to some point, the
+*cut*, and none after it. One cut explains all losses of a failover, so it is found once and not for
+each key: the old primary's operations are undone, the last one first, until the new primary's
+replies can follow. Each primary's operations are replayed in their own order, even where two
+primaries replied at the same time.
 
-This explains a history, and proves nothing: that no order explains it without losses must be shown
-of one key (`search`).
+This explains a history but proves nothing. `search` must show for at least one key that no order
+explains the replies without a loss.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple
 
@@ -28,23 +28,37 @@ from harness.checkers.claims.promotions import SEEN_LATE_NS
 from harness.history.columns import OPEN
 
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
-ROUNDS: Final = 40  # replays after a failover, each from an earlier moment
-NEAR: Final = 64  # operations that are taken back from where a fault began
-SOON_NS: Final = 50_000_000  # after the beginning of a fault
-EXACT: Final = 50_000  # operations that are executed to find one moment,
-MOST: Final = 100_000  # and all moments
-WINDOW: Final = 128  # operations before a cut whose order a search may change
-SEARCHES_PER_PLACE: Final = 24
-MAX_SEARCHED: Final = 30_000  # operations that the searches of a shard execute
-SCRIPT: Final = 20  # operations that take as long as a script
+MAX_ROUNDS: Final = 40  # replays of a term, each after another rollback
+CUTS_NEAR_FAULT: Final = 64  # cuts that are tried backwards from the start of a fault
+FAULT_DELAY_NS: Final = 50_000_000  # until a fault has undone effect
+# Budgets of a shard, in executed operations.
+MAX_EXECUTED_PER_START: Final = 50_000  # for the cuts from one starting point
+MAX_EXECUTED: Final = 100_000  # for all cuts in the order of the replay
+MAX_SEARCHED: Final = 30_000  # for the cuts that need another order
+SCRIPT_COST: Final = 20  # operations that add_term as long as a script
+SEARCH_WINDOW: Final = 128  # operations before a cut whose order a search may change
+SEARCHES_PER_START: Final = 24
 Changes = Sequence[tuple[int, str, str | None]]  # since when, in ns, a shard has had which primary
-
-
 Groups = Mapping[bytes, tuple[set[bytes], list[Done]]]
 
 
+class _Start(NamedTuple):
+    """Where a backward search for a cut begins, as indexes into the log.
+
+    Attributes:
+        term: The first operation of the old primary's term.
+        cut: The first cut to try.
+        tries: The number of cuts to try.
+    """
+
+    term: int
+    cut: int
+    tries: int
+
+
 class Term(NamedTuple):
-    """What a primary did, in order of invocation. `until`: when the next one was seen, in ns."""
+    """The operations that one primary received, in order of invocation. `until`: when the next
+    primary was first seen, in ns."""
 
     operations: list[Done]
     until: int
@@ -59,8 +73,14 @@ class _Use(NamedTuple):
 
 
 class Explained(msgspec.Struct):
-    """`lost`: writes, and `stale`: reads of a node that had been replaced. `left`: the operations
-    that remain, of which `doubts` have no explanation."""
+    """The explanation of a history by failovers.
+
+    Attributes:
+        lost: The lost acknowledged writes.
+        stale: The stale reads that a replaced primary served.
+        left: The operations that no failover undid.
+        doubts: Those of them whose replies remain unexplained.
+    """
 
     lost: list[Lost] = []
     stale: list[Done] = []
@@ -69,16 +89,16 @@ class Explained(msgspec.Struct):
 
 
 class _Trial(Replay):
-    """A replay that can be taken back. It looks for a moment, to which a doubt about other keys
-    would lead back too far, so these stay apart."""
+    """A replay that can be undone. It treats a connection's operations on different keys as
+    independent, because an unexplained reply on other keys would move the cut too far back."""
 
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, former: Container[int], *, searches: bool
     ) -> None:
-        """`former`: the operations, by call, that only former primaries may have executed."""
+        """`former`: the calls of the operations that only old primaries can have executed."""
         super().__init__(model, keyspace, searches=searches, may_come=self._may_come, apart=True)
         self._former = former
-        self._touched: set[bytes] = set()  # by the present one
+        self._touched: set[bytes] = set()  # by the current primary
         self._order: list[Done] = []
         self._kept: dict[bytes, Any] = {}
         self._watched = dict(keyspace.watches), set(keyspace.broken)
@@ -89,16 +109,17 @@ class _Trial(Replay):
             self._touched |= op.keys
 
     def _may_come(self, op: Done) -> bool:
-        """What a former primary has done was there before: it may only be seen late."""
+        """An old primary's write can only precede the current primary's writes to its keys."""
         return op.call not in self._former or self._touched.isdisjoint(op.keys)
 
     def _left(self, spans: Sequence[Span]) -> None:
         for span in spans:
             self._order += span.done
-            self._kept = {**span.kept, **self._kept}
+            for key, value in span.kept.items():
+                self._kept.setdefault(key, value)
 
-    def take_back(self) -> list[Done]:
-        """Let the keys hold what they held before; return what was executed, in order."""
+    def roll_back(self) -> list[Done]:
+        """Restore the keyspace, and return the executed operations in order."""
         self._left(self._now.spans)
         keyspace = self._now.keyspace
         keyspace.put_back(self._kept)
@@ -106,42 +127,47 @@ class _Trial(Replay):
         return self._order
 
 
-class _Course:
-    """What the primaries of a shard did, one operation after the other, with what each changed."""
+class _Log:
+    """The operations that the primaries of a shard executed, with the data to undo each."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
         self.done: list[Done] = []
         self._before: list[tuple[dict[bytes, Any], dict[str, frozenset[bytes]], set[str]]] = []
 
-    def go_on(self, op: Done) -> bool:
-        """Execute an operation; return whether its reply is right. If not, its keys may hold
-        anything then."""
+    def execute(self, op: Done) -> bool:
+        """Execute an operation; return whether its reply is correct. If not, its keys become
+        unknown."""
         keyspace = self.keyspace
         watches, broken = dict(keyspace.watches), set(keyspace.broken)
         near = keyspace.near(op.keys, *op.value[2:])
         changed = keyspace.keys if op.whole else op.keys if changes(keyspace, op) else ()
         before = {key: keyspace.copy(key) for key in changed}
         keyspace.written.clear()
-        right = (tried if near else executed)(keyspace, op)
-        if not right:
+        correct = (tried if near else executed)(keyspace, op)
+        if not correct:
             before = before or {key: keyspace.copy(key) for key in op.keys}
             keyspace.forget(op.keys)
         self.done.append(op)
         self._before.append(({**keyspace.used, **before}, watches, broken))
-        return right
+        return correct
 
-    def go_back(self) -> Done:
+    def undo(self) -> Done:
         before, self.keyspace.watches, self.keyspace.broken = self._before.pop()
         self.keyspace.put_back(before)
         return self.done.pop()
 
+    def redo(self, undone: Sequence[Done]) -> None:
+        """Execute undone operations again; they are given with the last one first."""
+        for op in reversed(undone):
+            self.execute(op)
+
 
 class Failovers:
-    """Explains the operations on a database by what each primary had from the one before."""
+    """Explains the operations on a database by the writes that each new primary lacked."""
 
     def __init__(self, model: ServerModel, changes: Changes, faults: Sequence[int]) -> None:
-        """`faults`: when some began, in ns."""
+        """`faults`: the start times of the faults, in ns."""
         self._model = model
         self._changes = changes
         self._faults = faults
@@ -151,14 +177,14 @@ class Failovers:
         return any(len(terms) > 1 for terms in terms_of(operations, self._changes))
 
     def explain(self, operations: Sequence[Done], unknown: Iterable[bytes]) -> Explained:
-        """Explain operations, given in order of invocation. `unknown`: keys that may have had a
-        value before."""
+        """Explain operations, given in order of invocation. `unknown`: the keys whose initial value
+        is unknown."""
         found = Explained()
         gone: set[int] = set()
         for terms in terms_of(operations, self._changes):
-            shard = _Shard(self._model, _Course(self._model.keyspace(unknown)), self._faults)
+            shard = _Shard(self._model, _Log(self._model.keyspace(unknown)), self._faults)
             for term in terms:
-                shard.take(term)
+                shard.add_term(term)
             found.lost += shard.lost
             found.stale += shard.stale
             found.doubts += shard.doubts
@@ -168,124 +194,130 @@ class Failovers:
 
 
 class _Shard:
-    """The primaries of a shard. `gone`: what the next ones did not have."""
+    """The successive primaries of a shard. `gone`: the operations that failovers undid."""
 
-    def __init__(self, model: ServerModel, course: _Course, faults: Sequence[int]) -> None:
+    def __init__(self, model: ServerModel, log: _Log, faults: Sequence[int]) -> None:
         self.lost: list[Lost] = []
         self.stale: list[Done] = []
         self.doubts: list[Done] = []
         self.gone: list[Done] = []
         self._model = model
-        self._course = course
+        self._log = log
         self._faults = faults
-        self._open: list[Done] = []  # of unknown outcome
-        self._former: set[int] = set()  # those of former primaries, by call
+        self._open: list[Done] = []  # the unanswered operations
+        self._former: set[int] = set()  # the calls of those that were sent to old primaries
         self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []  # lost, but not yet shown
-        self._hopeless: set[tuple[bool, int]] = set()  # doubts that nothing explains, by call
-        self._executed = 0  # operations, to find what was lost
+        self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
+        self._executed = 0  # operations, in search of cuts
         self._searched = 0  # operations, in searches around cuts
         self._reordered = 0  # how often such a search succeeded
-        self._terms: list[tuple[int, int]] = []  # where each begins in the course, and its end
+        self._terms: list[tuple[int, int]] = []  # the first index in the log, and the end in ns
 
-    def take(self, term: Term) -> None:
-        """Go on with the next primary."""
+    def add_term(self, term: Term) -> None:
+        """Replay the next primary's term, rolling back earlier terms as far as necessary."""
         known = [op for op in term.operations if op.known]
         self._former.update(op.call for op in self._open)
         self._open += [op for op in term.operations if not op.known]
         before = len(self.gone)
-        self._forget_later(min((op.ret for op in known), default=OPEN))
+        self._undo_after(min((op.ret for op in known), default=OPEN))
         searches = False
-        for _ in range(ROUNDS):
-            trial = _Trial(self._model, self._course.keyspace, self._former, searches=searches)
-            some = sorted([*known, *self._left_open()], key=lambda op: op.call)
+        for _ in range(MAX_ROUNDS):
+            trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+            some = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
             trial.run(some)
-            order = _in_real_time(trial.take_back())
+            order = _in_real_time(trial.roll_back())
             if not trial.doubts:
                 break
             more = [*some, *trial.asked]
-            went_back = (
-                self._went_back(more, trial.doubts, whole=True)
-                or self._went_back(more, trial.doubts, whole=False)
+            rolled_back = (
+                self._rolled_back(more, trial.doubts, whole=True)
+                or self._rolled_back(more, trial.doubts, whole=False)
                 or self._lost_all(more)
             )
-            if searches and not went_back:
+            if searches and not rolled_back:
                 break
-            searches = not went_back
+            searches = not rolled_back
         self.doubts += trial.doubts
-        self._terms.append((len(self._course.done), term.until))
-        self._look(self.gone[before:], order)
+        self._terms.append((len(self._log.done), term.until))
+        self._apply_and_report(self.gone[before:], order)
         touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
         self._open = [
             op for op in self._open if op.call not in self._former or touched.isdisjoint(op.keys)
         ]
 
-    def _forget_later(self, end: int) -> None:
-        """Take back what was asked for after a position, when the next primary had answered."""
-        done = self._course.done
+    def _undo_after(self, end: int) -> None:
+        """Undo the operations that were invoked after the new primary's first reply."""
+        done = self._log.done
         first = next((i for i, op in enumerate(done) if op.call > end), len(done))
         while len(done) > first:
-            self.gone.append(self._course.go_back())
+            self.gone.append(self._log.undo())
 
-    def _left_open(self) -> list[Done]:
-        done = set(map(id, self._course.done))
+    def _unexecuted(self) -> list[Done]:
+        done = set(map(id, self._log.done))
         return [op for op in self._open if id(op) not in done]
 
-    def _went_back(self, some: Sequence[Done], doubts: Sequence[Done], *, whole: bool) -> bool:
-        """Take back what makes doubts; return whether anything was. Mostly the last failover has
-        lost it, but one before may have, of which nobody had seen all. `whole`: all that came later
-        must follow, and not only what came until a doubt: else two failovers have lost something
-        that one has shown."""
-        course, before, reordered = self._course, len(self.gone), self._reordered
+    def _rolled_back(self, some: Sequence[Done], doubts: Sequence[Done], *, whole: bool) -> bool:
+        """Roll back the operations that contradict some replies; return whether the log changed.
+
+        The last term is tried first. An earlier failover may have lost writes that nobody has read
+        until now.
+
+        Args:
+            some: The operations of the new primary.
+            doubts: Those whose replies are unexplained.
+            whole: All its operations must follow, not only those up to the unexplained reply. That
+                is impossible if two failovers have lost writes to the same keys.
+        """
+        log, before, reordered = self._log, len(self.gone), self._reordered
         groups = _groups(some)
-        first: dict[int, Done] = {}  # of each group of keys, as it may explain the others
+        first: dict[int, Done] = {}  # by group of keys; its cut may explain the others
         for op in doubts:
-            if op.keys and (whole, op.call) not in self._hopeless:
+            if op.keys and (whole, op.call) not in self._unexplainable:
                 first.setdefault(id(groups[next(iter(op.keys))]), op)
         doubts = list(first.values())
         kept: list[tuple[int, list[Done]]] = []  # the terms of later primaries
         while doubts and self._terms:
-            groups = _groups([*chain.from_iterable(its for _, its in kept), *some])
+            groups = _groups([*chain.from_iterable(members for _, members in kept), *some])
             (start, until), left = self._terms.pop(), []
-            places = self._places(start, until)
+            starts = self._starts(start, until)
             known = len(self.gone)
-            cut: dict[int, bool] = {}  # by group: later terms may bind what was apart
+            cut: dict[int, bool] = {}  # by group; later terms may have joined groups
             for doubt in doubts:
-                keys, its = groups[next(iter(doubt.keys))]
-                if id(its) in cut:
-                    left += [] if cut[id(its)] else [doubt]
+                keys, members = groups[next(iter(doubt.keys))]
+                if id(members) in cut:
+                    left += [] if cut[id(members)] else [doubt]
                     continue
-                group = id(its)
+                group = id(members)
                 end = OPEN - 1 if whole else doubt.ret
-                its = [op for op in its if op.call < end]
-                taken = len(self.gone)
+                members = [op for op in members if op.call < end]
+                undone = len(self.gone)
                 cut[group] = (
-                    self._cut(places, keys, its, end)
-                    or (not kept and self._put_back(known, keys, its, end))
-                    or (whole and self._cut_with_search(self._places(start, until), keys, its))
+                    self._cut(starts, keys, members, end)
+                    or (not kept and self._advance_cut(known, keys, members, end))
+                    or (whole and self._cut_with_search(self._starts(start, until), keys, members))
                 )
                 if not cut[group]:
                     left.append(doubt)
-                if len(self.gone) != taken:
-                    places = self._places(start, until)
+                if len(self.gone) != undone:
+                    starts = self._starts(start, until)
             doubts = left
-            its = [course.go_back() for _ in range(len(course.done) - start)]
-            kept.insert(0, (until, its[::-1]))
-        for until, its in kept:
-            self._terms.append((len(course.done), until))
-            for op in its:
-                course.go_on(op)
-        self._hopeless.update((whole, op.call) for op in doubts)
+            members = [log.undo() for _ in range(len(log.done) - start)]
+            kept.insert(0, (until, members[::-1]))
+        for until, members in kept:
+            self._terms.append((len(log.done), until))
+            for op in members:
+                log.execute(op)
+        self._unexplainable.update((whole, op.call) for op in doubts)
         return len(self.gone) > before or self._reordered > reordered
 
     def _lost_all(self, some: Sequence[Done]) -> bool:
-        """Take back everything, if only a server without data explains what came later."""
-        taken = [self._course.go_back() for _ in range(len(self._course.done))]
-        if taken and self._follow(some, OPEN - 1):
-            self.gone += taken
+        """Undo everything, if only an empty server explains the new primary's replies."""
+        undone = [self._log.undo() for _ in range(len(self._log.done))]
+        if undone and self._can_follow(some, OPEN - 1):
+            self.gone += undone
             self._terms = [(0, until) for _, until in self._terms]
             return True
-        for op in reversed(taken):
-            self._course.go_on(op)
+        self._log.redo(undone)
         return False
 
     def _retain_concurrent(self, undone: list[Done], keys: set[bytes]) -> list[Done]:
@@ -307,7 +339,7 @@ class _Shard:
         for op in reversed(undone):
             follows = op.call > first_reply or op.connection in connections or op.whole
             if lost and not follows and lost_keys.isdisjoint(op.keys):
-                self._course.go_on(op)
+                self._log.execute(op)
                 continue
             lost.append(op)
             lost_keys |= op.keys
@@ -316,134 +348,133 @@ class _Shard:
         return lost[::-1]
 
     def _cut(
-        self, places: Iterable[tuple[int, int, int]], keys: set[bytes], its: Sequence[Done],
-        until: int,
-    ) -> bool:  # fmt: skip
-        """Take back operations until others can follow; if none can, take none."""
-        if self._executed > MOST:
+        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done], until: int
+    ) -> bool:
+        """Roll the log back until later operations on some keys can follow; return whether they
+        can. If not, the log is unchanged."""
+        if self._executed > MAX_EXECUTED:
             return False
-        if self._follow(its, until, searches=True):
+        if self._can_follow(later, until, searches=True):
             return True
-        course, taken = self._course, list[Done]()
-        for start, place, tries in places:
-            if self._executed > MOST:
-                break
-            while len(course.done) > place:
-                taken.append(course.go_back())
-            limit = min(self._executed + EXACT, MOST)
-            for _ in range(tries):
+        for start in starts:
+            limit = min(self._executed + MAX_EXECUTED_PER_START, MAX_EXECUTED)
+            undone: list[Done] = []
+            for _ in self._cuts(start, keys, undone) if self._executed <= limit else ():
+                if self._can_follow(later, until):
+                    self.gone += self._retain_concurrent(undone, keys)
+                    return True
                 if self._executed > limit:
                     break
-                if self._follow(its, until):
-                    self.gone += self._retain_concurrent(taken, keys)
-                    return True
-                if len(course.done) == start:
-                    break
-                while len(course.done) > start:
-                    taken.append(course.go_back())
-                    if taken[-1].whole or not keys.isdisjoint(taken[-1].keys):
-                        break
-            self._executed += len(taken)
-            while taken:
-                course.go_on(taken.pop())
+            self._executed += len(undone)
+            self._log.redo(undone)
         return False
 
     def _cut_with_search(
-        self, places: Iterable[tuple[int, int, int]], keys: set[bytes], later: Sequence[Done]
+        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done]
     ) -> bool:
         """Like `_cut`, but also search for another order of the operations around each cut.
 
         The old primary's replies may allow several orders of concurrent writes, of which only the
         new primary's replies show the real one.
         """
-        course, undone = self._course, list[Done]()
-        for start, place, _ in places:
-            if self._searched > MAX_SEARCHED:
-                break
-            while len(course.done) > place:
-                undone.append(course.go_back())
-            for _ in range(SEARCHES_PER_PLACE):
-                if self._searched > MAX_SEARCHED:
-                    break
-                if self._reorder(max(0, len(course.done) - WINDOW), later):
+        for start in starts:
+            undone: list[Done] = []
+            cuts = self._cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
+            for _ in cuts if self._searched <= MAX_SEARCHED else ():
+                if self._reorder(max(0, len(self._log.done) - SEARCH_WINDOW), later):
                     self.gone += self._retain_concurrent(undone, keys)
                     return True
-                if len(course.done) == start:
+                if self._searched > MAX_SEARCHED:
                     break
-                while len(course.done) > start:
-                    undone.append(course.go_back())
-                    if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
-                        break
             self._searched += len(undone)
-            while undone:
-                course.go_on(undone.pop())
+            self._log.redo(undone)
         return False
 
+    def _cuts(self, start: _Start, keys: set[bytes], undone: list[Done]) -> Iterator[None]:
+        """Roll the log back by one operation on some keys at a time, and yield at each cut.
+        `undone` receives the undone operations, the last one first."""
+        log = self._log
+        while len(log.done) > start.cut:
+            undone.append(log.undo())
+        for _ in range(start.tries):
+            yield
+            if len(log.done) == start.term:
+                return
+            while len(log.done) > start.term:
+                undone.append(log.undo())
+                if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
+                    break
+
     def _reorder(self, start: int, later: Sequence[Done]) -> bool:
-        """Reorder the course from an index on so that later operations can follow, if possible."""
-        course = self._course
-        window = [course.go_back() for _ in range(len(course.done) - start)][::-1]
-        members = set(window)
-        trial = _Trial(self._model, course.keyspace, (), searches=True)
+        """Reorder the log from an index on so that later operations can follow, if possible."""
+        log = self._log
+        window = [log.undo() for _ in range(len(log.done) - start)][::-1]
+        in_window = set(window)
+        trial = _Trial(self._model, log.keyspace, (), searches=True)
         trial.run(sorted({*window, *later}, key=lambda op: op.call), OPEN - 1)
-        order = trial.take_back()
-        self._searched += len(order) + SCRIPT * sum(op.f == "script" for op in order)
+        order = trial.roll_back()
+        self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
         self._reordered += not trial.doubts
-        for op in window if trial.doubts else _in_real_time([op for op in order if op in members]):
-            course.go_on(op)
+        for op in (
+            window if trial.doubts else _in_real_time([op for op in order if op in in_window])
+        ):
+            log.execute(op)
         return not trial.doubts
 
-    def _put_back(self, known: int, keys: set[bytes], its: Sequence[Done], until: int) -> bool:
-        """Execute again what was taken back, until others can follow: for the keys of a doubt, any
-        moment before they were written would do, and an early one was tried first. If none can
-        follow, change nothing. `known`: how much was gone before."""
-        course, back = self._course, list[Done]()
+    def _advance_cut(
+        self, known: int, keys: set[bytes], members: Sequence[Done], until: int
+    ) -> bool:
+        """Move an earlier group's cut forward until these operations can follow too; if they never
+        can, change nothing. Any cut before its first write explains a group of keys, and an early
+        one may have been tried first. `known`: the length of `gone` before this term's cuts."""
+        log, back = self._log, list[Done]()
         while len(self.gone) > known:
             back.append(self.gone.pop())
-            course.go_on(back[-1])
+            log.execute(back[-1])
             touches = back[-1].whole or not keys.isdisjoint(back[-1].keys)
-            if touches and self._follow(its, until):
+            if touches and self._can_follow(members, until):
                 return True
         while back:
-            course.go_back()
+            log.undo()
             self.gone.append(back.pop())
         return False
 
-    def _places(self, start: int, until: int) -> list[tuple[int, int, int]]:
-        """Return (the first operation of a primary, a place from which to go back, how far): those
-        where a fault may have cut it off, the last one first, and then the end."""
-        done = self._course.done
+    def _starts(self, start: int, until: int) -> list[_Start]:
+        """Return where to search for a term's cut: at each fault that may have interrupted
+        replication, the last one first, and then at the end of the term."""
+        done = self._log.done
         times = [_time(op) for op in done[start:]]
         faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
-        places = [start + sum(t < fault + SOON_NS for t in times) for fault in reversed(faults)]
-        return [*((start, place, NEAR) for place in places), (start, len(done), len(done))]
+        places = [
+            start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
+        ]
+        near_faults = [_Start(start, place, CUTS_NEAR_FAULT) for place in places]
+        return [*near_faults, _Start(start, len(done), len(done))]
 
-    def _follow(self, its: Sequence[Done], until: int, *, searches: bool = False) -> bool:
-        trial = _Trial(self._model, self._course.keyspace, self._former, searches=searches)
-        trial.run(its, until)
-        order = trial.take_back()
+    def _can_follow(self, members: Sequence[Done], until: int, *, searches: bool = False) -> bool:
+        trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+        trial.run(members, until)
+        order = trial.roll_back()
         scripts = sum(op.f == "script" for op in order)
-        self._executed += len(order) + SCRIPT * scripts
+        self._executed += len(order) + SCRIPT_COST * scripts
         return not trial.doubts
 
-    # --- what is said of it
+    # --- reporting
 
-    def _look(self, gone: Sequence[Done], order: Sequence[Done]) -> None:
+    def _apply_and_report(self, gone: Sequence[Done], order: Sequence[Done]) -> None:
         """Execute the operations of a primary, and find the earlier losses that they show."""
-        course = self._course
-        self._unseen += effective(self._model, course.keyspace, course.go_on, reversed(gone))
+        log = self._log
+        self._unseen += effective(self._model, log.keyspace, log.execute, reversed(gone))
         for _ in gone:
-            course.go_back()
-        late = _late(order, [op for op in gone if op.known and op.f == "read" and op.is_read])
+            log.undo()
+        late = _late_reads(order, [op for op in gone if op.known and op.f == "read" and op.is_read])
         later: dict[bytes, list[_Use]] = {key: [] for _, losses in self._unseen for key in losses}
         for place, op in enumerate(order):
             for key in later if op.whole else op.keys:
                 if key in later and op.known:
-                    later[key].append(_Use(op.ret, op, course.keyspace.lifetime(key)))
-            course.go_on(op)
-            self.stale += [
-                read for read in late.get(place, ()) if not executed(course.keyspace, read)
-            ]
+                    later[key].append(_Use(op.ret, op, log.keyspace.lifetime(key)))
+            log.execute(op)
+            self.stale += [read for read in late.get(place, ()) if not executed(log.keyspace, read)]
         for uses in later.values():
             uses.sort(key=_reply_index)
         unseen, self._unseen = self._unseen, []
@@ -508,9 +539,9 @@ def _in_real_time(order: Sequence[Done]) -> list[Done]:
     return sorted(order, key=positions.__getitem__)
 
 
-def _late(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence[Done]]:
-    """Return the reads of a former primary that came after a write by the next one, by the place of
-    that. Those beside another write may be right."""
+def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence[Done]]:
+    """Return the old primary's reads that began after a write of the new primary had completed, by
+    the index of that write. Reads that overlap another write are left out: they may be correct."""
     writes: dict[bytes, list[int]] = {}
     for place, op in enumerate(order if reads else ()):
         if not op.is_read:
@@ -528,26 +559,26 @@ def _late(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence
 
 
 def _groups(operations: Iterable[Done]) -> Groups:
-    """Return by key the keys that operations have used with it, and these operations."""
+    """Return for each key the keys that operations connect it with, and these operations."""
     groups: dict[bytes, tuple[set[bytes], list[Done]]] = {}
     for op in operations:
-        its = {id(groups[key]): groups[key] for key in op.keys if key in groups}
-        keys, done = max(its.values(), key=lambda each: len(each[0]), default=(set(), []))
-        one = next((each for each in its.values() if each[0] is keys), (keys, done))
-        for other in its.values():
+        members = {id(groups[key]): groups[key] for key in op.keys if key in groups}
+        keys, done = max(members.values(), key=lambda each: len(each[0]), default=(set(), []))
+        one = next((each for each in members.values() if each[0] is keys), (keys, done))
+        for other in members.values():
             if other is not one:
                 keys |= other[0]
                 done += other[1]
         keys |= op.keys
         done.append(op)
-        for key in keys if len(its) > 1 else op.keys:
+        for key in keys if len(members) > 1 else op.keys:
             groups[key] = one
     for _, done in {id(each): each for each in groups.values()}.values():
         done.sort(key=lambda op: op.call)
     return groups
 
 
-# --- who was the primary when
+# --- terms
 
 
 def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
@@ -556,11 +587,11 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     for op in operations:
         if op.known:
             times.setdefault(_node(op), []).append(_time(op))
-    for its in times.values():
-        its.sort()
-    told = {node for _, _, node in changes}
+    for members in times.values():
+        members.sort()
+    named = {node for _, _, node in changes}
     shard = changes[0][1] if changes else ""
-    others = [(its[0], shard, node) for node, its in times.items() if node not in told]
+    others = [(members[0], shard, node) for node, members in times.items() if node not in named]
     changes = sorted([*changes, *others], key=lambda change: change[0])
     begins: dict[str | None, list[tuple[int, int]]] = {}
     last: dict[str, int] = {}  # by shard
@@ -585,8 +616,8 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
 
 
 def _begin(times: Sequence[int], after: int, until: int) -> int:
-    """Return when a node that was a primary before began to answer as one again: after its longest
-    silence since another one was."""
+    """Return when a former primary began its new term: after its longest silence since another node
+    took over."""
     end = until + SEEN_LATE_NS
     some = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
     return max(pairwise(some), key=lambda pair: pair[1] - pair[0])[1]

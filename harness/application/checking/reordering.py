@@ -1,4 +1,4 @@
-"""Explains a reply by another order of the operations that were executed last on the same keys."""
+"""Explains a reply by another order of the most recent operations on the same keys."""
 
 from __future__ import annotations
 
@@ -14,53 +14,56 @@ from harness.application.checking.pipelines import decide, pipelines
 from harness.application.checking.replay_state import Present
 from harness.checkers.linearizability.outcome import Budget
 
-BACK: Final = (1, 2, 4, 8, 32)  # so many spans
-MOVED: Final = 6  # spans over which an operation may move
-AGAIN: Final = 2_000  # operations that are executed again to find the place of one
-STEPS: Final = 20
-FOLLOWING: Final = 32  # operations of its connection that move with it
-SEARCHED: Final = Budget(configurations=2_000)
-LEAST: Final = 100  # configurations for pipelines, which have many operations to choose from
-OF_SCRIPTS: Final = Budget(configurations=200)  # as each step takes so much longer
+SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)  # the numbers of spans that a search reorders
+MAX_MOVED_SPANS: Final = 6  # spans over which an operation may move
+MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find the place of one
+STEPS_PER_OP: Final = 20
+MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
+BUDGET: Final = Budget(configurations=2_000)
+MIN_CONFIGURATIONS: Final = (
+    100  # configurations for pipelines, which have many operations to choose from
+)
+SCRIPT_BUDGET: Final = Budget(configurations=200)  # as each step takes so much longer
 
 
 class Reordered:
-    """Executes the last operations in another order. `bound`: operations that are explained, with
-    the keys that pipelines bind to theirs, of which that is not known together."""
+    """Executes the most recent operations in another order. `bound`: the operations whose order was
+    found without the other keys of their pipelines, which a full search must still check."""
 
     def __init__(self, model: ServerModel, now: Present) -> None:
         self.bound: list[Done] = []
         self._model = model
         self._now = now
-        self._budget = SEARCHED  # for pipelines
-        self._steps = 0  # what searches for pipelines may take in all
+        self._budget = BUDGET  # for pipelines
+        self._steps = 0  # the remaining budget of the searches with pipelines
 
     def take(self, operations: Sequence[Done]) -> None:
         """Begin with operations, given in order of invocation."""
-        self._steps = 1_000_000 + STEPS * len(operations)
+        self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
 
     def note_doubt(self, op: Done) -> None:
-        """Hear that nothing explains an operation."""
-        keys = self._together(op, self._now.joined(len(self._now.spans)).done, piped=True)
+        """Note that no order explains an operation's reply."""
+        keys = self._connected_keys(op, self._now.joined(len(self._now.spans)).done, piped=True)
         if keys != op.keys:
             self.bound.append(replace(op, keys=keys))
 
     def inserts(self, op: Done) -> bool:
-        """Execute an operation before others that were answered first, if that explains its reply;
-        what its connection had sent before comes with it, and perhaps what it sent next. If not,
-        the keys hold what they held before it."""
+        """Execute an operation before others that were answered first, if that explains its reply.
+        The earlier commands of its pipeline move with it, and perhaps the later ones. If that
+        fails, the keyspace is restored."""
         back = 2
         while (
-            back < min(MOVED, len(self._now.spans)) and self._now.spans[-back].done[0].ret > op.call
+            back < min(MAX_MOVED_SPANS, len(self._now.spans))
+            and self._now.spans[-back].done[0].ret > op.call
         ):
             back += 1
         back = min(back, len(self._now.spans))
         last = [each for span in self._now.spans[-back:] for each in span.done]
         span = None
-        left = AGAIN
+        left = MAX_REEXECUTED
         own: list[Done] = []  # of its connection
         following = [o for o in self._now.sent.after(op) if o.call not in self._now.early][
-            :FOLLOWING
+            :MAX_FOLLOWING
         ]
         for place in range(len(last) - 1, -1, -1):
             other = last[place]
@@ -80,37 +83,37 @@ class Reordered:
                 later = [each for each in last[place:] if each not in own]
                 for some in (following, []) if following else ([],):
                     order = [*last[:place], *own, op, *some, *later]
-                    if self._again(span, order):
+                    if self._reexecute(span, order):
                         self._now.early.update(o.call for o in some)
                         span.done = order
                         self._now.spans[-back:] = [span]
                         return True
         if span is not None:
-            self._again(span, last)
+            self._reexecute(span, last)
         return False
 
-    def _again(self, span: Span, order: Sequence[Done]) -> bool:
-        """Execute operations since a place in another order; return whether all replies are
-        right."""
+    def _reexecute(self, span: Span, order: Sequence[Done]) -> bool:
+        """Execute the operations of a span in another order; return whether all replies are
+        correct."""
         keyspace = self._now.keyspace
         keyspace.put_back(span.kept)
         keyspace.watches, keyspace.broken = dict(span.watches), set(span.broken)
         return all(tried(keyspace, o) for o in order)
 
     def finds(self, op: Done) -> bool:
-        """Look for an order of the last operations that explains a reply, too. One in which the
-        pipelines of all connections keep theirs comes first."""
+        """Search for an order of the most recent operations that also explains a reply. Orders that
+        respect all pipelines are tried first."""
         if self._searched_back(op, piped=True):
             return True
         bound = self._bound(op, self._now.joined(len(self._now.spans)))
         return bool(bound) and self._searched_back(op, piped=False)
 
     def _searched_back(self, op: Done, *, piped: bool) -> bool:
-        for back in BACK:
+        for back in SEARCH_DEPTHS:
             if back > len(self._now.spans):
                 break
             span = self._now.joined(back)
-            keys = self._together(op, span.done, piped=piped)
+            keys = self._connected_keys(op, span.done, piped=piped)
             under_way = {o.call: o for key in keys for o in self._now.open.get(key, {}).values()}
             new = [
                 o
@@ -132,17 +135,17 @@ class Reordered:
             self.bound.append(replace(op, keys=op.keys | others))
 
     def _bound(self, op: Done, span: Span) -> frozenset[bytes]:
-        """Return the keys that pipelines bind to those of an operation, if there are others: the
-        order of these may refute what explains the operation."""
-        keys = self._together(op, span.done, piped=True)
-        return keys - self._together(op, span.done, piped=False)
+        """Return the other keys that pipelines connect with an operation's keys. Their operations
+        may refute the order that explains its reply."""
+        keys = self._connected_keys(op, span.done, piped=True)
+        return keys - self._connected_keys(op, span.done, piped=False)
 
-    def _together(self, op: Done, others: Sequence[Done], *, piped: bool) -> frozenset[bytes]:
-        """Return the keys of an operation, and all that others, and what is under way, have used
-        together with them. `piped`: also in one pipeline."""
+    def _connected_keys(self, op: Done, others: Sequence[Done], *, piped: bool) -> frozenset[bytes]:
+        """Return an operation's keys and the keys that recent or pending operations connect with
+        them. `piped`: a pipeline connects keys, too."""
         used = [o.keys for o in others]
         if piped:
-            used += _beside_writes([*others, *self._now.sent])
+            used += _writing_pipelines([*others, *self._now.sent])
         keys, before = set(op.keys), 0
         while len(keys) > before:
             before = len(keys)
@@ -162,18 +165,20 @@ class Reordered:
         state = model.state_of(kept, (watches, tuple(sorted(span.broken))))
         scripted = op.f == "script" or any(o.f == "script" for o in others)
         piped = self._now.sent.are_piped(op)
-        budget = OF_SCRIPTS if scripted else SEARCHED
+        budget = SCRIPT_BUDGET if scripted else BUDGET
         if piped:
             most = self._steps // (1 + len(others))
-            if most < LEAST:
+            if most < MIN_CONFIGURATIONS:
                 return False
             most = min(most, budget.configurations, self._budget.configurations)
             budget = Budget(configurations=most)
         operations, outcome = decide(model, state, [*others, op], op.ret, budget)
         if piped:
             self._steps -= outcome.configurations * len(operations)
-            half = max(LEAST, self._budget.configurations // 2)  # after a loss, none will help
-            self._budget = SEARCHED if outcome.valid else Budget(configurations=half)
+            half = max(
+                MIN_CONFIGURATIONS, self._budget.configurations // 2
+            )  # after a loss, none will help
+            self._budget = BUDGET if outcome.valid else Budget(configurations=half)
         if outcome.valid is not True:
             return False
         for i in outcome.order:
@@ -190,9 +195,9 @@ class Reordered:
         return True
 
 
-def _beside_writes(operations: Sequence[Done]) -> list[frozenset[bytes]]:
-    """Return the keys of each pipeline of which some operation writes one. In others the order
-    decides nothing, as in the long ones of the last reads."""
+def _writing_pipelines(operations: Sequence[Done]) -> list[frozenset[bytes]]:
+    """Return the keys of each pipeline that uses a written key. In other pipelines, such as those
+    of the final read, the order does not matter."""
     writes = [op for op in operations if not op.is_read]
     written = {key for op in writes for key in op.keys}
     whole = any(op.whole for op in writes)

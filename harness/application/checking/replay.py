@@ -1,11 +1,11 @@
-"""Replays what an application said, in the order in which the answers came.
+"""Replays an application's operations in the order of their replies.
 
-That order respects real time. So if a server that executes one command after the other gives the
-same replies, the history is linearizable: this takes microseconds an operation, for any length,
-where a search keeps every state that it has seen. Most answers come in the order of execution. If
-two came the other way round, a command that was under way is executed first, or a short search
-finds an order for the last operations on the same keys. What neither explains is a doubt, and no
-verdict: another order of much earlier operations may explain it (`search`).
+That order respects real time, so the history is linearizable if the model returns the same replies.
+This takes microseconds for each operation, whereas a search keeps every state that it has visited.
+Most replies arrive in the order of execution. Where two do not, an operation in flight is executed
+first, or a short search reorders the last operations on the same keys. A reply that neither
+explains is a *doubt*, not a violation: another order of much earlier operations may explain it (see
+`search`).
 """
 
 from __future__ import annotations
@@ -22,17 +22,23 @@ from harness.application.checking.replay_state import Present
 from harness.application.checking.unnamed_keys import Strangers
 from harness.history.columns import OPEN
 
-SPAN: Final = 16  # operations from one place to which a search goes back to the next
-SPANS: Final = 32
+SPAN: Final = 16  # operations between two checkpoints to which a search can return
+SPANS: Final = 32  # that are retained
 # Commands after which it is known whether a key exists.
-TELLING: Final = frozenset(
+SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
      "LPUSH", "MSET", "RPUSH", "SADD", "SCARD", "SET", "SETEX", "SMEMBERS", "TYPE", "UNLINK"}
 )  # fmt: skip
 
 
 class Replay:
-    """Replays the operations on one database. `doubts`: those that it could not explain."""
+    """Replays the operations on one database.
+
+    Attributes:
+        doubts: The operations whose replies it could not explain.
+        asked: A read of a single key for each unexpected entry or omission in a listing.
+        miscounts: The DBSIZE operations with a wrong reply.
+    """
 
     def __init__(
         self,
@@ -43,9 +49,8 @@ class Replay:
         may_come: Callable[[Done], bool] = lambda op: True,
         apart: bool = False,
     ) -> None:
-        """`keyspace`: what the keys hold before the first operation. `searches`: a short search may
-        look for another order. `may_come`, `apart`: see `Present`. `asked`: questions about single
-        keys, which listings have answered otherwise than it seemed. `miscounts`: of keys."""
+        """`keyspace`: the initial state. `searches`: whether a short search may look for another
+        order. `may_come`, `apart`: see `Present`."""
         self.doubts: list[Done] = []
         self.asked: list[Done] = []
         self.miscounts: list[Done] = []
@@ -54,12 +59,12 @@ class Replay:
         self._ahead = Ahead(self._now)
         self._reordered = Reordered(model, self._now)
         self._strangers = Strangers(keyspace)
-        # Keys of which the order of writes may decide whether they exist, with the last answer.
-        self._beside: dict[bytes, int] = {}
+        # Keys whose existence may depend on the order of writes, with the last write's reply.
+        self._contended: dict[bytes, int] = {}
 
     def run(self, operations: Sequence[Done], until: int = OPEN) -> None:
-        """Replay operations, given in order of invocation; with `until`, only the answers that came
-        until that position, and no further than to the first doubt."""
+        """Replay operations, given in order of invocation. With `until`, stop at that position or
+        at the first doubt."""
         now = self._now
         now.take(operations)
         self._reordered.take(operations)
@@ -77,7 +82,7 @@ class Replay:
             else:
                 self._answered(op)
                 if not op.keys:
-                    self._ask(op)
+                    self._check_listing(op)
             self._strangers.end(op)
             self._replayed(op)
             now.end(op)
@@ -93,19 +98,19 @@ class Replay:
         return self._now.keyspace.written
 
     def _answered(self, op: Done) -> None:
-        """Execute an operation that was answered now."""
+        """Execute an operation whose reply has just arrived."""
         now, keyspace, reordered = self._now, self._now.keyspace, self._reordered
         now.keep(op)
-        under_way = bool(now.sweeps) or any(len(now.open[key]) > 1 for key in op.keys)
-        self._note_order(op, under_way=under_way)
-        if under_way or keyspace.near(op.keys, *op.value[2:]):
-            right = self._ahead.explains(op)
+        in_flight = bool(now.sweeps) or any(len(now.open[key]) > 1 for key in op.keys)
+        self._note_order(op, in_flight=in_flight)
+        if in_flight or keyspace.near(op.keys, *op.value[2:]):
+            correct = self._ahead.explains(op)
         else:
-            right = executed(keyspace, op)
+            correct = executed(keyspace, op)
             now.extend(op)
-            if right:
+            if correct:
                 now.spans[-1].done.append(op)
-        if not (right or reordered.inserts(op) or (self._searches and reordered.finds(op))):
+        if not (correct or reordered.inserts(op) or (self._searches and reordered.finds(op))):
             if op.is_scripted and not tried(keyspace, op):
                 now.extend(op)
             self.doubts.append(op)
@@ -121,20 +126,24 @@ class Replay:
             self._left(now.spans[:-SPANS])
             del now.spans[:-SPANS]
 
-    def _note_order(self, op: Done, *, under_way: bool) -> None:
-        """Note of which keys the order of the last writes may decide whether they exist, until an
-        operation that was alone has told."""
-        for key in op.keys if under_way or self._beside else ():
-            last = self._beside.get(key, -1)
-            if not op.is_read and (under_way or op.call < last):
-                self._beside[key] = max(op.ret, last)
-            elif op.call > last >= 0 and not under_way and str(op.value[0][0]).upper() in TELLING:
-                del self._beside[key]
+    def _note_order(self, op: Done, *, in_flight: bool) -> None:
+        """Track the keys whose existence may depend on the order of concurrent writes, until an
+        operation that overlaps no other shows whether they exist."""
+        for key in op.keys if in_flight or self._contended else ():
+            last = self._contended.get(key, -1)
+            if not op.is_read and (in_flight or op.call < last):
+                self._contended[key] = max(op.ret, last)
+            elif (
+                op.call > last >= 0
+                and not in_flight
+                and str(op.value[0][0]).upper() in SHOWING_EXISTENCE
+            ):
+                del self._contended[key]
 
-    def _ask(self, listing: Done) -> None:
-        """Judge a listing of keys by those of which it says something unexpected."""
+    def _check_listing(self, listing: Done) -> None:
+        """Check a listing by the keys that it unexpectedly includes or omits."""
         if listing.value[0][0] == "DBSIZE":
-            if not self.doubts and not self._counts(listing):
+            if not self.doubts and not self._is_possible_count(listing):
                 self.miscounts.append(listing)
             return
         for key, there in self._now.keyspace.listed(*listing.value[:2]):
@@ -148,16 +157,16 @@ class Replay:
             self._answered(asked)
             self._now.close_keys(asked)
 
-    def _counts(self, listing: Done) -> bool:
-        """Return whether there may have been so many keys while they were counted."""
+    def _is_possible_count(self, listing: Done) -> bool:
+        """Return whether the reply to DBSIZE is possible."""
         last = [op for span in self._now.spans for op in span.done]
-        beside = [op for op in last if op.ret > listing.call]
-        if self._strangers.may_come or (last and len(beside) == len(last)):  # or more of them
+        concurrent = [op for op in last if op.ret > listing.call]
+        if self._strangers.may_come or (last and len(concurrent) == len(last)):  # or more of them
             return True
-        if self._now.sweeps or any(op.whole for op in beside):
+        if self._now.sweeps or any(op.whole for op in concurrent):
             return True
-        unsure = set(self._beside).union(
-            self._now.open, *(op.keys for op in beside if not op.is_read)
+        unsure = set(self._contended).union(
+            self._now.open, *(op.keys for op in concurrent if not op.is_read)
         )
         return self._now.keyspace.counts(listing.value[1], unsure)
 
@@ -165,7 +174,7 @@ class Replay:
         """A hook that is called after each reply, while its operation still counts as in flight."""
 
     def _left(self, spans: Sequence[Span]) -> None:
-        """Hear of operations to which no search goes back any more."""
+        """A hook that receives the operations that no search will reorder any more."""
 
 
 def _end(op: Done) -> int:

@@ -1,10 +1,10 @@
-"""Decides what a replay left in doubt, and which acknowledged writes were lost.
+"""Decides the replies that a replay could not explain, and finds lost acknowledged writes.
 
-A history is linearizable only if that of each key is (Herlihy & Wing 1990). So a search decides the
-history of the keys in doubt alone, with others only where a command binds them together. Where no
-order explains a reply, the database may have gone back: the state at some moment before, and the
-operations since, explain it. The writes after that moment are the lost ones. That is shown, and not
-guessed from a failover nearby: without just these writes there is an order.
+A history is linearizable only if the history of each key is (Herlihy & Wing 1990). So each key is
+searched alone, or with the keys that commands connect it with. Where no order explains a reply, the
+database may have rolled back: an earlier state and the operations since then explain the reply, and
+the writes in between are lost. A loss is proved, not inferred from a nearby failover: without
+exactly these writes, a valid order exists.
 """
 
 from __future__ import annotations
@@ -27,26 +27,32 @@ from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
-FEW: Final = 200  # operations on the keys of a doubt that is judged beside losses
-UNANSWERED: Final = 3  # of which all choices are tried
-OF_SCRIPTS: Final = Budget(configurations=20_000, bytes=1 << 28)
-SHORT: Final = Budget(configurations=5_000, bytes=1 << 26)
-CUT: Final = 64  # operations that are searched together at least
-LEFT_OUT: Final = 64  # writes of which a single one may be lost,
-TRIED: Final = 20_000  # fewer where each takes a search through many operations
-MOST: Final = 400_000  # configurations of all searches: about a minute
-TERMS: Final = 4
-NEXT: Final = 8  # operations after a listing that show whether it was right about a key
+SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
+SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
+MAX_CONFIGURATIONS: Final = 400_000  # of all searches: about a minute
+MAX_OPS_AFTER_LOSS: Final = 200  # on the keys of a reply that a failover leaves unexplained
+MAX_UNANSWERED: Final = 3  # operations of which all subsets are tried
+MIN_SEGMENT_OPS: Final = 64  # that are searched together
+MAX_DROPPED_CANDIDATES: Final = 64  # writes that are tried as the only lost one
+DROPPED_BUDGET_OPS: Final = 20_000  # reduces that number in long histories
+MAX_TERMS: Final = 4  # recent changes of the replying node that are tried as the failover
+OPS_AFTER_LISTING: Final = 8  # that show whether a listing was correct about a key
+MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof of a loss
+OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)  # the numbers that are tried
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
-REFUTED: Final = 20  # groups of keys of which one must show that something is lost
-LAST: Final = (1, 2, 3, 4, 6, 8, 16, 32)  # operations that may have come after a restart
 Since = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
 
 
 class Found(msgspec.Struct):
-    """`lost`: acknowledged writes. `wrong`: replies that no loss explains, either. `stale`: reads
-    that a node answered after it had been replaced. `undecided`: the keys of searches that gave
-    up."""
+    """The violations in a history.
+
+    Attributes:
+        lost: The lost acknowledged writes.
+        wrong: The replies that no loss explains.
+        stale: The stale reads that a replaced primary served.
+        undecided: The keys of each search that exceeded its budget.
+        searched: The number of configurations that the searches visited.
+    """
 
     lost: list[Lost] = []
     wrong: list[Done] = []
@@ -62,8 +68,8 @@ class Found(msgspec.Struct):
 def components(
     operations: Sequence[Done], doubtful: Iterable[bytes], model: ServerModel
 ) -> Iterator[tuple[frozenset[bytes], list[Done]]]:
-    """Yield the keys in doubt, each with those that commands bind to it, and what was done to them,
-    in order of invocation."""
+    """Yield each group of connected keys that has a doubtful key, with its operations in order of
+    invocation."""
     above: dict[bytes, bytes] = {}
 
     def first(key: bytes) -> bytes:
@@ -103,38 +109,39 @@ def _within(
 
 
 class Search:
-    """Decides histories of keys. `found`: what is wrong with them."""
+    """Decides the histories of keys, and collects the violations in `found`."""
 
     def __init__(self, model: ServerModel) -> None:
         self.found = Found()
         self._model = model
         self._doubts: frozenset[int] = frozenset()  # by call
 
-    def judge(
+    def check(
         self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
     ) -> None:
-        """Judge the operations on a database, given in order of invocation. `doubts`: those that a
-        replay could not explain; `unknown`: keys that may have had a value before."""
+        """Check the operations on a database, given in order of invocation. `doubts`: those that a
+        replay could not explain; `unknown`: the keys whose initial value is unknown."""
         self._doubts = frozenset(op.call for op in doubts)
         group_of: dict[bytes, frozenset[bytes]] = {}
         wrong: set[frozenset[bytes]] = set()
         for keys, some in components(operations, {k for d in doubts for k in d.keys}, self._model):
             group_of |= dict.fromkeys(keys, keys)
-            if not self._is_right(keys, some, unknown):
+            if not self._is_valid(keys, some, unknown):
                 wrong.add(keys)
         joined: set[frozenset[bytes]] = set()
-        for doubt in doubts:  # of keys that are right alone, but perhaps not together
+        for doubt in doubts:  # keys that are valid alone may be invalid together
             groups = {group_of[key] for key in doubt.keys}
             together = frozenset().union(*groups)
             if len(groups) > 1 and not groups & wrong and together not in joined:
                 joined.add(together)
-                self._is_right(together, [*_within(operations, together, self._model)], unknown)
+                self._is_valid(together, [*_within(operations, together, self._model)], unknown)
 
-    def judge_some(
+    def check_after_losses(
         self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
     ) -> None:
-        """Judge what failovers have left in doubt, where that is soon done. A reply that seems
-        wrong is undecided, as more may be lost than was found."""
+        """Check the replies that failovers leave unexplained, if their keys have few operations. A
+        reply that seems wrong counts as undecided, since more writes may be lost than were
+        found."""
         few, known = [], len(self.found.wrong)
         wanted = {key for doubt in doubts for key in doubt.keys}
         on: dict[bytes, list[int]] = {key: [] for key in wanted}
@@ -142,26 +149,29 @@ class Search:
             for key in wanted.intersection(op.keys):
                 on[key].append(place)
         for doubt in doubts:
-            if len({place for key in doubt.keys for place in on[key][: FEW + 1]}) <= FEW:
+            if (
+                len({place for key in doubt.keys for place in on[key][: MAX_OPS_AFTER_LOSS + 1]})
+                <= MAX_OPS_AFTER_LOSS
+            ):
                 few.append(doubt)
             else:
                 self.found.undecided.append(doubt.keys)
-        self.judge(operations, few, unknown)
+        self.check(operations, few, unknown)
         self.found.undecided += [op.keys for op in self.found.wrong[known:]]
         del self.found.wrong[known:]
 
     def refutes(
         self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
     ) -> bool | None:
-        """Return whether no order explains some doubt, of one key at least; None if that is not
-        known. The fewest operations are tried first."""
+        """Return whether some group of keys has no valid order; None if the searches cannot decide
+        that. The groups with the fewest operations are tried first."""
         groups = components(operations, {k for d in doubts for k in d.keys}, self._model)
         found: bool | None = False
-        for keys, some in sorted(groups, key=lambda group: len(group[1]))[:REFUTED]:
+        for keys, some in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
             first = min(op.ret for op in doubts if not keys.isdisjoint(op.keys))
-            state = self._begins(keys, unknown)
+            state = self._initial_state(keys, unknown)
             valid = self._has_order(some, state, first)
-            if valid is True:  # what came later may contradict it
+            if valid is True:  # later replies may contradict that order
                 valid = self._has_order(some, state, OPEN - 1)
             if valid is False:
                 return True
@@ -172,56 +182,61 @@ class Search:
         """Return whether some order explains the replies until a position."""
         valid: bool | None = False
         for some in _with_unanswered([op for op in operations if op.call < until]):
-            valid = _Piece(self._model, self.found, state, some, 0).decided(until)
+            valid = _Segment(self._model, self.found, state, some, 0).decided(until)
             if valid is not False:
                 break
         return valid
 
-    def _begins(self, keys: frozenset[bytes], unknown: Collection[bytes]) -> Any:
-        """Return the state in which some keys begin."""
+    def _initial_state(self, keys: frozenset[bytes], unknown: Collection[bytes]) -> Any:
+        """Return the initial state of some keys."""
         keyspace = self._model.keyspace(keys.intersection(unknown))
         return self._model.state_of({key: keyspace.copy(key) for key in keys}, ((), ()))
 
-    def _is_right(
+    def _is_valid(
         self, keys: frozenset[bytes], operations: Sequence[Done], unknown: Collection[bytes]
     ) -> bool:
         before = self.found.count
-        self._judge(keys, operations, self._begins(keys, unknown))
+        self._check_keys(keys, operations, self._initial_state(keys, unknown))
         return self.found.count == before
 
-    def _judge(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
-        for some, begins in self._pieces(keys, operations, state):
+    def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
+        for some, begins in self._segments(keys, operations, state):
             explained = min((op.ret for op in some if op.call in self._doubts), default=0) - 1
-            if not _Piece(self._model, self.found, begins, some, explained).judge():
+            if not _Segment(self._model, self.found, begins, some, explained).check():
                 self.found.undecided.append(keys)
                 return
 
-    def _pieces(
+    def _segments(
         self, keys: frozenset[bytes], operations: Sequence[Done], state: Any
     ) -> Iterator[tuple[list[Done], Any]]:
-        """Yield parts of a history that can be judged alone, with the states in which they begin: a
-        part ends where a single operation fixes all keys, whatever they held."""
+        """Yield segments of a history that can be checked alone, each with its initial state. A
+        segment ends at an operation that overlaps no other and determines the value of all keys."""
         unknown: list[Done] = []
-        piece: list[Done] = []
+        segment: list[Done] = []
         last = -1  # the latest return so far
         for i, op in enumerate(operations):
-            piece.append(op)
+            segment.append(op)
             if not op.known:
                 unknown.append(op)
                 continue
             alone = last < op.call and (i + 1 == len(operations) or operations[i + 1].call > op.ret)
             last = max(last, op.ret)
-            if len(piece) > CUT + len(unknown) and alone:
+            if len(segment) > MIN_SEGMENT_OPS + len(unknown) and alone:
                 fixed = self._model.fixed(op.f, op.value, keys)
                 if fixed is not None:
-                    yield piece, state
-                    piece, state = [*unknown], fixed
-        yield piece, state
+                    yield segment, state
+                    segment, state = [*unknown], fixed
+        yield segment, state
 
 
 class _Loss(NamedTuple):
-    """`left`: the operations that were not before it; `known`: how many writes were lost before.
-    `nodes`: the former primaries."""
+    """The most recent rollback.
+
+    Attributes:
+        left: The operations that did not precede it.
+        known: The number of lost writes that had been found before it.
+        nodes: The old primaries.
+    """
 
     gone: GoneBack
     left: list[Done]
@@ -229,9 +244,9 @@ class _Loss(NamedTuple):
     nodes: set[str]
 
 
-class _Piece:
-    """Judges a history from a state on. Where a reply can't be explained, it looks for what was
-    lost, and goes on without it."""
+class _Segment:
+    """Checks a segment of a history from a state on. At a reply that no order explains, it searches
+    for lost writes and continues without them."""
 
     def __init__(
         self,
@@ -250,8 +265,8 @@ class _Piece:
         self._replaced: set[str] = set()  # nodes
         self._loss: _Loss | None = None  # the last one
 
-    def judge(self) -> bool:
-        """Return whether it could be decided."""
+    def check(self) -> bool:
+        """Check the segment; return whether it could be decided."""
         while True:
             outcome = self._decided(self._state, self._operations, BUDGET)
             if outcome.valid is not False:
@@ -270,16 +285,16 @@ class _Piece:
                 self._found.wrong.append(at)
             elif not (
                 self._came_back(at)
-                or self._went_further_back(at)
-                or self._went_back(at, _terms)
-                or self._left_out(at)
-                or self._went_back(at, _since_restarts)
+                or self._rolled_back_further(at)
+                or self._rolled_back(at, _terms)
+                or self._dropped_one_write(at)
+                or self._rolled_back(at, _since_restarts)
             ):
                 self._found.wrong.append(at)
                 return True
 
     def _is_only_listed(self, at: Done) -> bool:
-        """Return whether a listing alone is wrong about a key, as what came next contradicts it."""
+        """Return whether only a listing is wrong about a key, as the next operations show."""
         if at.value[0][0] != "EXISTS" or at.pair.value[1][0][0] not in LISTINGS:
             return False
         later = sorted(
@@ -288,20 +303,20 @@ class _Piece:
             if op.known and op.call > at.ret and not op.keys.isdisjoint(at.keys)
         )
         others = [op for op in self._operations if op is not at]
-        until = later[min(len(later), NEXT) - 1] if later else 0
-        return bool(later) and self._decided(self._state, others, SHORT, until).valid is True
+        until = later[min(len(later), OPS_AFTER_LISTING) - 1] if later else 0
+        return bool(later) and self._decided(self._state, others, SHORT_BUDGET, until).valid is True
 
     def decided(self, until: int) -> bool | None:
         """Return whether an order explains all replies until a position."""
         scripted = any(op.is_scripted for op in self._operations)
-        budget = OF_SCRIPTS if scripted else BUDGET
+        budget = SCRIPT_BUDGET if scripted else BUDGET
         return self._decided(self._state, self._operations, budget, until).valid
 
     def _decided(
         self, state: Any, operations: Iterable[Done], budget: Budget, until: int = OPEN - 1
     ) -> Outcome:
-        """Decide what happened until a position."""
-        left = min(budget.configurations, MOST - self._found.searched)
+        """Search for an order that explains the replies until a position."""
+        left = min(budget.configurations, MAX_CONFIGURATIONS - self._found.searched)
         if left <= 0:
             return Outcome(None, "configurations")
         _, outcome = decide(
@@ -329,19 +344,19 @@ class _Piece:
         self._explained = ended[high].ret - 1
         return ended[high]
 
-    # --- what was lost
+    # --- finding lost writes
 
-    def _went_back(self, at: Done, since: Since) -> bool:
-        """Explain a reply by an earlier state, and by what the same primary did."""
+    def _rolled_back(self, at: Done, since: Since) -> bool:
+        """Explain a reply by an earlier state and the operations of the same primary."""
         ended = [op for op in self._operations if op.known and op.ret <= at.ret]
         unknown = [op for op in self._operations if not op.known and op.call < at.ret]
-        under_way = [op for op in self._operations if op.known and op.call < at.ret < op.ret]
+        in_flight = [op for op in self._operations if op.known and op.call < at.ret < op.ret]
         for new in since(ended, at):
             later = set(map(id, new))
             old = [op for op in ended if id(op) not in later]
             nodes = {_node(op) for op in new}
-            new += [op for op in under_way if _node(op) in nodes]
-            before = [*old, *unknown, *(op for op in under_way if _node(op) not in nodes)]
+            new += [op for op in in_flight if _node(op) in nodes]
+            before = [*old, *unknown, *(op for op in in_flight if _node(op) not in nodes)]
             order = self._decided(self._state, before, BUDGET, at.ret)
             if order.valid is not True:
                 continue
@@ -356,24 +371,26 @@ class _Piece:
                 left = [op for op in self._operations if id(op) not in gone_by]
                 before_it = {_node(op) for op in old}
                 self._loss = _Loss(gone, left, len(self._found.lost), before_it - nodes)
-                self._go_on(at if id(at) in later else min(new, key=lambda op: op.ret))
+                self._continue_after_loss(
+                    at if id(at) in later else min(new, key=lambda op: op.ret)
+                )
                 return True
         return False
 
-    def _went_further_back(self, at: Done) -> bool:
-        """Explain a reply by more that was lost together with what was found before."""
+    def _rolled_back_further(self, at: Done) -> bool:
+        """Explain a reply by extending the most recent rollback."""
         if self._loss is None:
             return False
         new = [op for op in self._operations if op.known and op.call < at.ret]
         unknown = [op for op in self._loss.left if not op.known and op.call < at.ret]
         found = self._loss.gone.explains(new, unknown, at.ret, self._explains(at))
         if found:
-            self._go_on(at)
+            self._continue_after_loss(at)
         return found
 
     def _came_back(self, at: Done) -> bool:
-        """Explain a reply by a former primary that is the primary again, with all that it had: then
-        the writes in between are lost, and not its own."""
+        """Explain a reply by an old primary that is the primary again with all its data. Then the
+        other primary's writes are lost, and not its own."""
         if self._loss is None or _node(at) not in self._loss.nodes:
             return False
         gone, _, known, _ = self._loss
@@ -389,11 +406,11 @@ class _Piece:
         return True
 
     def _explains(self, at: Done) -> Explains:
-        """Return a function that tells whether operations can go on from a state until a reply."""
-        return lambda state, some: self._decided(state, some, SHORT, at.ret).valid is True
+        """Return a test of whether operations can follow a state until a reply."""
+        return lambda state, some: self._decided(state, some, SHORT_BUDGET, at.ret).valid is True
 
-    def _go_on(self, at: Done) -> None:
-        """Go on from the state to which the database went back, as an operation shows."""
+    def _continue_after_loss(self, at: Done) -> None:
+        """Continue from the state to which the database rolled back, as an operation shows."""
         assert self._loss is not None
         gone, left, known, _ = self._loss
         shown = {each.write.call: each.shown for each in self._found.lost[known:]}
@@ -402,7 +419,7 @@ class _Piece:
             for op, all_losses in self._effective(gone.lost)
             if (losses := visible(all_losses, reader := shown.get(op.call, at)))
         ]
-        if len(self._found.lost) == known:  # what others had seen is gone, though nobody had heard
+        if len(self._found.lost) == known:  # only unacknowledged writes were lost, after a read
             self._found.wrong.append(at)
         self._state = gone.state
         stayed = set(map(id, gone.stayed))
@@ -415,13 +432,20 @@ class _Piece:
         self._model.load(keyspace, self._loss.gone.state, ())
         return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
 
-    def _left_out(self, at: Done) -> bool:
-        """Explain a reply by a single write that was acknowledged, and never happened."""
+    def _dropped_one_write(self, at: Done) -> bool:
+        """Explain a reply by a single write that was acknowledged but never executed."""
         ended = [op for op in self._operations if op.known and op.ret <= at.ret and _writes(op)]
         ended.sort(key=lambda op: -op.ret)
-        for op in ended[: min(LEFT_OUT, 1 + TRIED // len(ended))] if ended else ():
+        for op in (
+            ended[: min(MAX_DROPPED_CANDIDATES, 1 + DROPPED_BUDGET_OPS // len(ended))]
+            if ended
+            else ()
+        ):
             others = [each for each in self._operations if each is not op]
-            if op is not at and self._decided(self._state, others, SHORT, at.ret).valid is True:
+            if (
+                op is not at
+                and self._decided(self._state, others, SHORT_BUDGET, at.ret).valid is True
+            ):
                 self._found.lost.append(Lost(op, at))
                 self._operations = others
                 return True
@@ -429,16 +453,16 @@ class _Piece:
 
 
 def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
-    """Yield operations with each choice of those without an answer that only a former primary can
-    have executed: either before the next one had answered, or never. With an open end they would
-    multiply what a search must try."""
+    """Yield the operations with each subset of the unanswered ones that only an old primary can
+    have executed: before the new primary's first reply, or never. Leaving them open-ended would
+    multiply the size of the search."""
     others: list[Done] = []
     ended: list[Done] = []
     known = [op for op in operations if op.known and not op.whole]
     for op in operations:
         later = (o.ret for o in known if o.call > op.call and _node(o) != _node(op))
         end = OPEN if op.known else min(later, default=OPEN)
-        if end < OPEN and len(ended) < UNANSWERED:
+        if end < OPEN and len(ended) < MAX_UNANSWERED:
             ended.append(replace(op, ret=end))
         else:
             others.append(op)
@@ -456,18 +480,18 @@ def _node(op: Done) -> str:
 
 
 def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
-    """Yield the operations that may have come after the loss that an operation shows: those of a
-    node, its own before others, since it had answered after another one."""
+    """Yield the operations that may have followed the loss that an operation shows: those of one
+    node since it took over from another. The operation's own node comes first."""
     by_return = sorted(ended, key=lambda op: op.ret)
     begins = [i for i in range(1, len(ended)) if _node(by_return[i]) != _node(by_return[i - 1])]
-    for first in sorted(begins[-TERMS:], key=lambda i: _node(by_return[i]) != _node(at)):
+    for first in sorted(begins[-MAX_TERMS:], key=lambda i: _node(by_return[i]) != _node(at)):
         node = _node(by_return[first])
         yield [op for op in by_return[first:] if _node(op) == node]
 
 
 def _since_restarts(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
-    """Yield the same for a node that has lost writes of its own: the last operations."""
+    """Like `_terms`, for a node that lost its own writes: yield the last operations."""
     by_return = sorted(ended, key=lambda op: op.ret)
-    for count in LAST:
+    for count in OPS_SINCE_RESTART:
         if count < len(by_return):
             yield by_return[-count:]
