@@ -5,7 +5,8 @@ now (after a restart Redis begins another one), primary and replicas hold the sa
 which keys exist, as a read sees it, their types, values and absolute deadlines, the deadlines of
 fields of hashes, and groups of streams with their pending entries. The names of consumers are
 compared apart, as many versions do not replicate all. Encodings, idle times and access
-frequencies may differ. A key whose deadline passes during a look is left out of it.
+frequencies may differ. Of a vector set only the names of the elements are compared.
+A key whose deadline passes during a look is left out of it.
 
 A difference counts when it is the same in `LOOKS` looks, `PAUSE_S` apart: nodes that agree have
 converged, however late somebody looked.
@@ -58,8 +59,19 @@ READ: Final[dict[str, Callable[[str], tuple[Any, ...]]]] = {
     "hash": lambda key: ("HGETALL", key),
     "zset": lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"),
     "stream": lambda key: (*copied_streams.READ[0], key, *copied_streams.READ[1]),
+    # Equal values of these types can have different dumps: a vector set's graph is random.
+    "array": lambda key: ("ARSCAN", key, 0, 2**64 - 2),
+    "vectorset": lambda key: ("VRANDMEMBER", key, 2**31 - 1),  # all elements
 }
-_EMPTY: Final[dict[str, Any]] = {"string": None, "zset": [], "list": [], "set": [], "hash": []}
+_EMPTY: Final[dict[str, Any]] = {
+    "string": None,
+    "zset": [],
+    "list": [],
+    "set": [],
+    "hash": [],
+    "array": [],
+    "vectorset": [],
+}
 
 
 class CannotCompare(Exception):
@@ -470,7 +482,7 @@ def _words(held: _Held | None, other: _Held | None) -> str:
 
 def _comparable(type: str, value: Any) -> Any:
     """Return a value such that equal ones compare equal, whatever the order of the server."""
-    if type == "set":
+    if type in ("set", "vectorset"):
         return tuple(sorted(value))
     if type == "hash":
         return tuple(sorted(zip(value[::2], value[1::2], strict=True)))
