@@ -16,6 +16,7 @@ import msgspec
 
 from harness.application.checking.effects import overwrites
 from harness.application.checking.formatting import command_name, is_error, key_text
+from harness.application.checking.invisible_writes import invisible_writes
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
@@ -164,7 +165,8 @@ class WriteCoverage:
             unknown_at = replay.unknown_at.get(key, {})
             is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
             found = self._unchecked_on(key, history, unknown_at, listed_at if is_listed else -1)
-            unchecked = [(op, reason) for op, reason in found if op in writes]
+            reasons = dict(found) | dict(invisible_writes(history))
+            unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
                 self._unchecked.setdefault(writes[op], (command_name(op.pair), reason, []))
                 self._unchecked[writes[op]][2].append(key)

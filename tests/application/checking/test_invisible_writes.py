@@ -1,0 +1,32 @@
+"""A write whose loss contradicts no reply counts as unchecked."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.application.checking.invisible_writes import invisible_writes
+from harness.application.checking.operations import by_database
+from harness.history.operations import History
+from targets.engine.model_recorded import RecordedCommands
+from targets.engine.resp import pack
+from tests.application.recording.conversation import Tape
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("consumer", ["c", "é"])
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
+    tmp_path, in_transaction, consumer, is_listed
+):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    if in_transaction:
+        tape.say("MULTI")
+    tape.say(f"XGROUP DELCONSUMER s g {consumer}", b"+QUEUED\r\n" if in_transaction else b":0\r\n")
+    if in_transaction:
+        tape.say("EXEC", b"*1\r\n:0\r\n")
+    name = consumer.encode() if is_listed else b"other"
+    tape.say("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
+    pairs = History(list(tape.recording().operations)).pairs()
+    history = by_database(pairs, RecordedCommands())["0"]
+    assert [op for op, _ in invisible_writes(history)] == history[:is_listed]
