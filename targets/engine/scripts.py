@@ -23,7 +23,7 @@ PAUSE_UNITS = 100_000
 PAUSE_NS = 10_000_000  # as commands take time and few units
 FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
-_READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
+READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
 _NO_TEXT = Error("ERR Lua redis lib command arguments must be strings or integers")
 _OF_VALKEY_8: Final = {
     str(_NO_TEXT): "ERR Command arguments must be strings or integers",
@@ -82,7 +82,7 @@ class Run:
         deny, may_block = call.deny, call.context.may_block
         call.in_script, call.context.may_block = True, False
         if read_only or not may_write(script.flags):
-            call.deny = deny or _READ_ONLY
+            call.deny = deny or READ_ONLY
         try:
             given = lua.table(*keys), lua.table(*argv), script.is_function
             done, result = self._interpreter.run(

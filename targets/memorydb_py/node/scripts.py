@@ -27,6 +27,7 @@ from harness.points import sometimes
 from targets.engine.functions import statistics
 from targets.engine.protocol import Context, Engine, Outcome, Scripted
 from targets.engine.resp import OK, Command, Error, Map
+from targets.engine.scripts import READ_ONLY
 from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.activity import Activity
@@ -124,7 +125,7 @@ class Running:
             reply = session.divert(own.run, node, command)
             self.position = max(self.position, session.diverted_position)
         node.activity.ran(session, spec, command, began, reply)
-        if node.activity.monitors:
+        if node.activity.monitors and reply is not READ_ONLY:  # Redis shows no refused command
             node.activity.show("lua", spec, command)
         if session.tracking is not None and "readonly" in spec.flags:
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys

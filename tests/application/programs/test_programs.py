@@ -13,7 +13,7 @@ from tests.application.programs.client import Client
 from tests.application.programs.commands import TYPES, Commands, usable
 from tests.application.programs.generator import generate
 from tests.application.programs.runner import check_program
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.live import redis_server
 
 pytestmark = pytest.mark.real
@@ -57,12 +57,20 @@ def test_a_seed_determines_the_program(described) -> None:
         assert generate(docs, seed) != generate(docs, seed + 1)
 
 
-@pytest.mark.parametrize(("target", "seed"), [("redis", 1), ("redis", 3), ("memorydb", 2)])
-def test_a_program_on_a_correct_server_is_not_invalid(
-    target: str, seed: int, tmp_path: Path
-) -> None:
+# Without a fault no write is at risk, so the verdict does not depend on the timing.
+@pytest.mark.parametrize(("target", "seed"), [("redis", 8), ("memorydb", 16), soak("valkey", 19)])
+def test_a_program_on_a_correct_server_is_valid(target: str, seed: int, tmp_path: Path) -> None:
     results = check_program(target, None, seed, tmp_path / "run")
-    assert results.valid is not False, results.why
+    assert results.valid is True, results.why
     summary = (tmp_path / "run" / "logs" / "application.log").read_text().splitlines()[-1]
     succeeded, _, total, *_ = summary.split()
     assert int(succeeded) > 0.6 * int(total)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("target", ["redis", "memorydb"])
+def test_a_lossless_failover_is_not_invalid(target: str, tmp_path: Path) -> None:
+    """It is unknown if the failover happens to follow a write that the model cannot follow."""
+    for seed in seeds(3):
+        results = check_program(target, None, 3 * seed, tmp_path / str(seed))
+        assert results.valid is not False, results.why
