@@ -73,8 +73,9 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
     arrivals: dict[Hashable, list[Done]] = {}
     for name, operations in databases.items():
         for op in operations:
-            if op.f == "other" and op.known and len(op.keys) == 1:
-                arrivals.setdefault((name, *op.keys, _origin(op)), []).append(op)
+            if op.f == "other" and op.known:
+                keys = model.keys_of(op.f, *op.value[:2])  # `op.keys` also has the watched keys
+                arrivals.setdefault((name, *keys, _origin(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
     for name, op, words, reply, target in sources:
@@ -86,6 +87,7 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
             needless.add(arrival.call)
         else:
             arrival.f, arrival.value = "write", (receive, "OK", *op.value[2:])
+            arrival.keys = frozenset({target[1]})
             linked |= {name, target[0]}
     for operations in databases.values():
         operations[:] = [op for op in operations if op.call not in needless]

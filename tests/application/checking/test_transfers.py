@@ -42,7 +42,7 @@ class Databases:
             self.data[one], self.data[other] = self.data[other], self.data[one]
         elif name == "SELECT":
             self.selected = int(rest[0])
-        else:
+        elif name == "FLUSHDB":
             here.clear()
         return OK
 
@@ -107,6 +107,11 @@ def test_a_wrong_value_in_the_destination_is_not_counted_as_checked(tmp_path, tr
     unchecked = verdicts["judged-keys"].evidence["unchecked"]
     assert transfer.split()[0] in {each["command"] for each in unchecked}
     assert verdicts["linearizable"].valid is not False
+
+
+def test_a_move_in_a_transaction_that_watches_another_key_is_followed(tmp_path):
+    steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
+    assert not checked(record(tmp_path, Databases(), steps))["judged-keys"].evidence["unchecked"]
 
 
 def test_a_key_that_is_still_there_after_a_move_is_a_violation(tmp_path):
