@@ -30,14 +30,15 @@ from harness.history.columns import OPEN
 EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
 MAX_ROUNDS: Final = 40  # replays of a term, each after another rollback
 CUTS_NEAR_FAULT: Final = 64  # cuts that are tried backwards from the start of a fault
-FAULT_DELAY_NS: Final = 50_000_000  # until a fault has undone effect
+FAULT_DELAY_NS: Final = 50_000_000  # until a fault has taken effect
 # Budgets of a shard, in executed operations.
 MAX_EXECUTED_PER_START: Final = 50_000  # for the cuts from one starting point
 MAX_EXECUTED: Final = 100_000  # for all cuts in the order of the replay
 MAX_SEARCHED: Final = 30_000  # for the cuts that need another order
-SCRIPT_COST: Final = 20  # operations that add_term as long as a script
+SCRIPT_COST: Final = 20  # operations that take as long as a script
 SEARCH_WINDOW: Final = 128  # operations before a cut whose order a search may change
 SEARCHES_PER_START: Final = 24
+MAX_ALTERNATIVES: Final = 3  # concurrent writes that are tried as the first lost write
 Changes = Sequence[tuple[int, str, str | None]]  # since when, in ns, a shard has had which primary
 Groups = Mapping[bytes, tuple[set[bytes], list[Done]]]
 
@@ -381,9 +382,10 @@ class _Shard:
             undone: list[Done] = []
             cuts = self._cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
             for _ in cuts if self._searched <= MAX_SEARCHED else ():
-                if self._reorder(max(0, len(self._log.done) - SEARCH_WINDOW), later):
-                    self.gone += self._retain_concurrent(undone, keys)
-                    return True
+                for also_lost in ([], *([op] for op in self._maybe_last(start, keys))):
+                    if self._reorder(later, also_lost):
+                        self.gone += self._retain_concurrent([*undone, *also_lost], keys)
+                        return True
                 if self._searched > MAX_SEARCHED:
                     break
             self._searched += len(undone)
@@ -405,13 +407,27 @@ class _Shard:
                 if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
                     break
 
-    def _reorder(self, start: int, later: Sequence[Done]) -> bool:
-        """Reorder the log from an index on so that later operations can follow, if possible."""
+    def _maybe_last(self, start: _Start, keys: set[bytes]) -> list[Done]:
+        """Return the logged writes to some keys that may have been executed after the last one."""
+        found: list[Done] = []
+        last_call, connections, is_last = -1, set[int](), True
+        for op in reversed(self._log.done[max(start.term, len(self._log.done) - SEARCH_WINDOW) :]):
+            if not op.is_read and not keys.isdisjoint(op.keys):
+                if not is_last and op.ret > last_call and op.connection not in connections:
+                    found.append(op)
+                is_last = False
+            last_call = max(last_call, op.call)
+            connections.add(op.connection)
+        return found[:MAX_ALTERNATIVES]
+
+    def _reorder(self, later: Sequence[Done], without: Sequence[Done]) -> bool:
+        """Reorder the end of the log, without some operations, so that later operations can follow.
+        Return whether that is possible; if not, the log is unchanged."""
         log = self._log
-        window = [log.undo() for _ in range(len(log.done) - start)][::-1]
-        in_window = set(window)
+        window = [log.undo() for _ in range(min(len(log.done), SEARCH_WINDOW))][::-1]
+        in_window = set(window).difference(without)
         trial = _Trial(self._model, log.keyspace, (), searches=True)
-        trial.run(sorted({*window, *later}, key=lambda op: op.call), OPEN - 1)
+        trial.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
         order = trial.roll_back()
         self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
         self._reordered += not trial.doubts

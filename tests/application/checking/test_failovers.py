@@ -58,6 +58,7 @@ def with_primaries(served: Served, changes: list[tuple[int, str, str | None]]) -
 @example(10839072, [7])  # a short search has moved the queue's operations behind later ones
 @example(7, [2, 6, 10])  # a retained write is replayed after a lost write to another key
 @example(239, [3])  # only the new primary shows the order of two pushes
+@example(40, [9, 8, 0, 3])  # the first lost pop is replayed before a retained pop
 @settings(max_examples=amount(12, 100), deadline=None)
 def test_several_failovers_lose_what_is_named_and_nothing_else(
     seed: int, counts: list[int]
