@@ -3,6 +3,8 @@
 Each database has its own keyspace, so such a command is one operation in each. The two operations
 share a route: the source leaves a copy of its value there, and the destination takes it. As long as
 a route has no value, the destination's key becomes unknown.
+
+DUMP and RESTORE use a route in the same way, if the engine cannot parse the payload.
 """
 
 from __future__ import annotations
@@ -12,16 +14,20 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final
 
+from targets.engine import rdb
 from targets.engine.frozen import Deadline, Frozen
 from targets.engine.model_keyspace import Copy, Keyspace, Times, decoded, encoded
-from targets.engine.model_replies import is_error
+from targets.engine.model_replies import is_error, reply_of
 from targets.engine.resp import Command
 from targets.engine.values import VectorSet
 
 RECEIVE: Final = "(receive)"  # with a route's number and a key: the destination's operation
 EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one side of SWAPDB
-TRANSFERRING: Final = frozenset({"MOVE", "COPY", RECEIVE.upper(), EXCHANGE.upper()})
+TRANSFERRING: Final = frozenset(
+    {"MOVE", "COPY", "DUMP", "RESTORE", RECEIVE.upper(), EXCHANGE.upper()}
+)
 _ABSENT: Final = Copy(None, None, False)
+_PLACEHOLDER: Final = b"(restored value)"
 _UNKNOWN: Final = Copy(None, None, True)
 
 
@@ -68,6 +74,7 @@ class Transfers:
         self.recording = False
         self._routes: list[_Route] = []
         self._sources: dict[tuple[Command, Times], _Route | None] = {}  # None: in one database
+        self._payloads: dict[bytes, _Route] = {}
 
     def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
         """Return the database and key to which a command moves or copies, if it names them."""
@@ -95,6 +102,26 @@ class Transfers:
         self._routes += _Route("SWAPDB"), _Route("SWAPDB")
         names = decoded(tuple(sorted(keys)))
         return (EXCHANGE, one, other, *names), (EXCHANGE, other, one, *names)
+
+    def unparsed_payload(self, words: Sequence[Any]) -> str | None:
+        """Return the payload of a RESTORE as a reply shows it, if the engine cannot parse it."""
+        if str(words[0]).upper() != "RESTORE" or len(words) < 4:
+            return None
+        (payload,) = encoded(words[3:4])
+        if rdb.is_dump(payload, any_version=True):
+            try:
+                rdb.parse_dump(payload)
+            except rdb.Malformed:
+                return str(reply_of(("DUMP",), payload))
+        return None
+
+    def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Times) -> None:
+        """Add a RESTORE whose `unparsed_payload` a DUMP has returned."""
+        route = self._sources.get((encoded(dump), dump_times))
+        if route is None:
+            route = self._sources[encoded(dump), dump_times] = _Route("RESTORE")
+            self._routes.append(route)
+        self._payloads[encoded(words)[3]] = route
 
     def contents(self) -> Hashable:
         """Return a value that differs whenever the routes do."""
@@ -124,6 +151,10 @@ class Transfers:
             for key in command[3:]:
                 _store(keyspace, key, (arriving.values or {}).get(key, _UNKNOWN), arriving.name)
             return True
+        if command[0].upper() == b"RESTORE":
+            return self._restore(keyspace, command, seen, known, times)
+        if command[0].upper() == b"DUMP" and (route := self._sources.get((command, times))):
+            self._export(keyspace, route, command[1:], times)
         if _target(command) is None:
             return None
         if (command, times) not in self._sources:
@@ -136,10 +167,24 @@ class Transfers:
         replace = [word for word in words[3:] if str(word).upper() == "REPLACE"]
         return keyspace.run((*words[:3], *replace), seen, known, times)
 
+    def _restore(
+        self, keyspace: Keyspace, command: Command, seen: Any, known: bool, times: Times
+    ) -> bool | None:
+        route = self._payloads.get(command[3]) if len(command) > 3 else None
+        (source,) = route.values.values() if route and route.values else (_UNKNOWN,)
+        if source.value is None:
+            return None
+        key, stand_in = command[1], (*command[:3], rdb.dump(_PLACEHOLDER), *command[4:])
+        right = keyspace.run(decoded(stand_in), seen, known, times)
+        if keyspace.state.values.get(key) == _PLACEHOLDER:
+            keyspace.put_back({key: source._replace(end=keyspace.state.expires.get(key))})
+        return right
+
     def _export(
         self, keyspace: Keyspace, route: _Route, keys: Sequence[bytes], times: Times
     ) -> None:
-        _expire(keyspace, keys, times)
+        if route.name != "RESTORE":  # DUMP is a read, which must change nothing
+            _expire(keyspace, keys, times)
         if self.recording:
             route.values = {key: keyspace.copy(key) for key in keys}
 

@@ -96,6 +96,14 @@ class Transfers(Protocol):
         """Add a SWAPDB; return the words of its operations in the two databases."""
         ...
 
+    def unparsed_payload(self, words: Sequence[Any]) -> str | None:
+        """Return the payload of a RESTORE as a reply shows it, if the model cannot parse it."""
+        ...
+
+    def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Any) -> None:
+        """Add a RESTORE whose `unparsed_payload` a DUMP has returned."""
+        ...
+
     def contents(self) -> Hashable:
         """Return a value that differs whenever the noted values do."""
         ...

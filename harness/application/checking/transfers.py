@@ -1,4 +1,5 @@
-"""Follows values that MOVE, COPY with DB and SWAPDB carry between databases.
+"""Follows values that MOVE, COPY with DB and SWAPDB carry between databases, and values that DUMP
+and RESTORE carry in a format that the model cannot parse.
 
 Databases are checked one after the other, and the recording has such a command as an operation of
 unknown effect in its destination. To do better, the linked databases are replayed in turns, each
@@ -36,6 +37,7 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
     linked = _link_commands(databases, model, transfers)
     if model.shared:  # there are keys whose values the history lacks
         return
+    linked |= _link_dumps(databases, model, transfers)
     swapped = _with_swaps(databases, transfers)
     candidates = {**{name: databases[name] for name in linked}, **swapped}
     if candidates and _converges(candidates, model, transfers):
@@ -91,6 +93,27 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
             linked |= {name, target[0]}
     for operations in databases.values():
         operations[:] = [op for op in operations if op.call not in needless]
+    return linked
+
+
+def _link_dumps(databases: Databases, model: ServerModel, transfers: Transfers) -> set[str]:
+    """Connect each unparsed RESTORE with the first DUMP that returned its payload; return the
+    databases involved."""
+    dumps: dict[str, tuple[str, Any, Any]] = {}
+    restores = []
+    for name, operations in databases.items():
+        for op in operations:
+            for words, reply in _commands(op, model) if op.known and op.f != "other" else ():
+                if type(reply) is str and str(words[0]).upper() == "DUMP":
+                    dumps.setdefault(reply, (name, words, op.value[2:]))
+                elif (payload := transfers.unparsed_payload(words)) is not None:
+                    restores.append((name, words, payload))
+    linked: set[str] = set()
+    for name, words, payload in restores:
+        if payload in dumps:
+            source, dump, times = dumps[payload]
+            transfers.add_restore(words, dump, times)
+            linked |= {name, source}
     return linked
 
 

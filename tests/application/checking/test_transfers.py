@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from targets.engine import rdb
 from tests.application.recording.conversation import Tape, bulk
 from tests.application.recording.test_judged import QUEUED, checked
 from tests.support.exploration import seeds
@@ -112,6 +113,22 @@ def test_a_wrong_value_in_the_destination_is_not_counted_as_checked(tmp_path, tr
 def test_a_move_in_a_transaction_that_watches_another_key_is_followed(tmp_path):
     steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
     assert not checked(record(tmp_path, Databases(), steps))["judged-keys"].evidence["unchecked"]
+
+
+@pytest.mark.parametrize(("restored", "is_checked"), [(b"1", True), (b"wrong", False)])
+def test_an_unknown_payload_holds_the_value_that_was_dumped(tmp_path, restored, is_checked):
+    body = b"\xc8a format of the future\x0a\x00"
+    payload = body + rdb.crc64(body).to_bytes(8, "little")
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("DUMP a", bulk(payload))
+    tape.say("SET a 2")
+    tape.say(["RESTORE", "b", "0", payload])
+    tape.say("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
+    verdicts = checked(tape)
+    assert verdicts["linearizable"].valid is True
+    assert (not verdicts["judged-keys"].evidence["unchecked"]) is is_checked
 
 
 def test_a_key_that_is_still_there_after_a_move_is_a_violation(tmp_path):
