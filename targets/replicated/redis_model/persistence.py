@@ -37,6 +37,30 @@ class TransactionGrouper:
         return unit
 
 
+def _parse_file(data: bytes) -> list[Command]:
+    """Return the complete commands of an append-only file.
+
+    Unlike a client's requests, the file contains only RESP arrays. The request parser would skip
+    the zeros of a failed fsync and read the following lines as inline commands. Zeros at the end
+    count as a torn write, although Redis refuses them too: the simulated disk can leave them after
+    any power loss.
+
+    Raises ValueError if anything but one incomplete command follows the complete ones.
+    """
+    commands: list[Command] = []
+    position = 0
+    for command in RequestParser().feed(data):
+        packed = pack(command)
+        if not data.startswith(packed, position):
+            break
+        commands.append(command)
+        position += len(packed)
+    rest, parser = data[position:].rstrip(b"\0"), RequestParser()
+    if rest and (not rest.startswith(b"*") or parser.feed(rest) or parser.error is not None):
+        raise ValueError(f"{parser.error or 'expected a RESP array'} after {position} bytes")
+    return commands
+
+
 class AppendOnlyFile:
     """With `always`, replies and the replication stream wait for the fsync of all earlier effects:
     Redis, in one thread, blocks meanwhile, which looks the same to its clients. Data that can't be
@@ -59,7 +83,7 @@ class AppendOnlyFile:
         """Return the commands in the file, without an incomplete end, which is truncated. Create
         the file if there is none.
 
-        Raises ValueError if the file is malformed elsewhere than at its end.
+        Exits, as Redis does, if the file is malformed elsewhere than at its end.
         """
         disk = self._host.disk
         if NAME not in disk.names():
@@ -67,15 +91,17 @@ class AppendOnlyFile:
             await disk.fsync(NAME)
             await disk.fsync_dir()
         data = disk.read(NAME)
-        parser, units = RequestParser(), TransactionGrouper()
+        units = TransactionGrouper()
         commands: list[Command] = []
         whole = 0
-        parsed = parser.feed(data)
+        try:
+            parsed = _parse_file(data)
+        except ValueError as e:
+            self._host.log(f"Bad file format reading the append only file {NAME}: {e}")
+            raise SystemExit(1) from e
         for unit in filter(None, map(units.take, parsed)):
             commands += unit
             whole += sum(len(pack(c)) for c in unit)
-        if parser.error is not None and not data.endswith(b"\0"):
-            raise ValueError(f"{NAME} is corrupt after its first {whole} bytes: {parser.error}")
         if whole < len(data):
             sometimes("a file had a torn end")
             self._host.log(f"{NAME}: {len(data) - whole} bytes of a torn end are cut off")

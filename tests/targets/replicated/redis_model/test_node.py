@@ -10,6 +10,7 @@ import pytest
 import redis.exceptions as rx
 
 from harness.clients import Credentials, RedisConnection
+from harness.history.crash_reports import find_crashes
 from harness.simulation.process import Process
 from harness.simulation.world import World
 from targets.engine.resp import pack
@@ -396,19 +397,34 @@ def test_a_torn_end_of_the_file_is_cut_off(tail: bytes) -> None:
     n.play(scenario)
 
 
-def test_a_file_that_is_broken_in_the_middle_is_not_loaded() -> None:
+BROKEN = {
+    "header": (b"*x\r\n" + SET[1], "invalid multibulk length"),
+    "hole": (bytes(len(SET[1])) + SET[2], "expected a RESP array"),
+    "hole-and-torn-end": (bytes(len(SET[1])) + SET[2][:-7], "expected a RESP array"),
+    "hole-and-zeros": (bytes(len(SET[1])) + SET[2] + bytes(5), "expected a RESP array"),
+    "header-and-zeros": (b"*x\r\n" + SET[1] + bytes(5), "invalid multibulk length"),
+    "inline": (b"SET k1 v\r\n" + SET[2], "expected a RESP array"),
+}
+
+
+@pytest.mark.parametrize("case", BROKEN)
+def test_a_file_that_is_broken_in_the_middle_is_not_loaded(case: str) -> None:
+    rest, reason = BROKEN[case]
     n = durable("always")
     exits: list[int] = []
     n.world.on_exit = lambda process, code, expected: exits.append(code)
 
     async def scenario() -> None:
-        write_file(n, SET[0] + b"*x\r\n" + SET[1])
+        write_file(n, SET[0] + rest)
         n.start("n1")
         await asyncio.sleep(0.1)
+        assert n.world.disk("n1").read(NAME) == SET[0] + rest
 
     n.play(scenario)
     assert exits == [1]
-    assert any("invalid multibulk length after" in line for line in n.logs)
+    assert n.logs[-1].endswith(f"{reason} after {len(SET[0])} bytes")
+    (crash,) = find_crashes("n1", n.logs, code=1, exited=True, restarted=True)
+    assert crash.kind == "data"
 
 
 def test_a_failed_fsync_with_always_ends_the_process() -> None:
