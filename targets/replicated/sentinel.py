@@ -88,6 +88,7 @@ class Sentinel(Vanilla):
         self._watching = False  # whether the Sentinels run
         self._questions: dict[str, Questions] = {}  # of clients, by host
         self._epoch = 0  # of the newest configuration that one of them knows
+        self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
         self._asked = Refreshed(env, self._ask_sentinels, ASK_EVERY_NS)
         if self.starter is None:
@@ -338,14 +339,21 @@ class Sentinel(Vanilla):
         return RedisConnection(address, self._login, ASK_S)
 
     async def _ask_sentinels(self) -> Callable[[], None]:
-        """Ask the Sentinels who the primary is; that of the newest epoch counts."""
-        asked = await asyncio.gather(*map(self._seen_by, self.sentinels))
-        seen = [each for each in asked if each is not None]
+        """Query the Sentinels for the primary; the report with the newest epoch counts.
+
+        A Sentinel that does not reply is represented by its last report, so a timeout cannot bring
+        back a former primary. The epoch decreases only if the Sentinels that reported it have lost
+        their configuration.
+        """
+        replies = await asyncio.gather(*map(self._seen_by, self.sentinels))
 
         def keep() -> None:
-            if not seen:
+            for sentinel, reply in zip(self.sentinels, replies, strict=True):
+                if reply is not None:
+                    self._reports[sentinel] = reply
+            if not self._reports:
                 return
-            newest = max(seen, key=lambda each: int(each["config-epoch"]))
+            newest = max(self._reports.values(), key=self._recency)
             self._epoch = int(newest["config-epoch"])
             node = self._node_at((newest["ip"], int(newest["port"])))
             (shard,) = self._now.shards
@@ -353,6 +361,14 @@ class Sentinel(Vanilla):
                 self._announce(shard, node)
 
         return keep
+
+    def _recency(self, report: Mapping[str, str]) -> tuple[int, bool, bool]:
+        """Return a key that orders reports from oldest to newest. The leader of a failover reports
+        the new epoch with the old address until it has reconfigured the replicas. Among otherwise
+        equal reports, the current primary wins."""
+        node = self._node_at((report["ip"], int(report["port"])))
+        settled = "failover_in_progress" not in report["flags"]
+        return int(report["config-epoch"]), settled, node == self._now.shards[0].primary
 
     async def _ask_all(self) -> Callable[[], Sequence[Sequence[Claim]]]:
         """Ask servers that ran already which of them claim to be primaries. Which one is, the
