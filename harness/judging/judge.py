@@ -50,7 +50,7 @@ from harness.judging.expectation import expectation
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.titles import title
-from harness.workloads.base import Noting, Scripted, Workload
+from harness.workloads.base import Noting, Scripted, UsesSeveralNodes, Workload
 
 
 def judge(
@@ -166,6 +166,7 @@ def _checkers(
             workload.reads,
             workload.keys_of,
             steady=not spec.is_recorded,
+            primary_part=workload.primary_part if isinstance(workload, UsesSeveralNodes) else None,
         ),
         "performance": Performance(spec.max_p99_s),
         **({} if spec.application is None else {"application": ExitCode()}),

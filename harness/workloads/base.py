@@ -29,7 +29,7 @@ from harness.generators import (
     UntilOk,
     phases,
 )
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.targets import Disturbance, Target
@@ -143,6 +143,16 @@ class TellsTime(Protocol):
 
     def asked_now(self, f: str, value: Any, /) -> Any:
         """Return the value of an invocation that is made now, given that of an earlier one."""
+        ...
+
+
+@runtime_checkable
+class UsesSeveralNodes(Protocol):
+    """A workload whose operations can succeed without a reply from the primary."""
+
+    def primary_part(self, pair: Pair, /) -> Pair | None:
+        """Return an operation with the outcome and completion time of its commands for the primary;
+        None if it has no such commands. Availability is measured from the result."""
         ...
 
 

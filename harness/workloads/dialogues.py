@@ -20,6 +20,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.checkers.claims.commands import error_in
 from harness.checkers.claims.dialogue_actions import FLUSHES
 from harness.checkers.claims.dialogues import ExplainedDialogues, UnlikeInDialogues
 from harness.checkers.verdict import Checker
@@ -33,13 +34,16 @@ from harness.history.dialogues import (
     MOVE,
     PAUSE,
     REFUSED,
+    REPLICA,
+    STRANGER,
     Heard,
     Step,
     Transcript,
     Words,
     steps_of,
+    transcript_of,
 )
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.targets import Disturbance
 from harness.topology import slot_of
 from harness.workloads.base import WorkloadOptions, log_claims
@@ -199,6 +203,27 @@ class Dialogues:
             wrapped = {"of": reply} if inner is not None and isinstance(its.reply, list) else reply
             yield replace(its, reply=None if step.name == "ROLE" else wrapped)
 
+    @staticmethod
+    def primary_part(pair: Pair) -> Pair | None:
+        """Return a dialogue as a success at the time of the primary's last reply with data, or as a
+        failure if there was none. A dialogue is `ok` even if only a replica has replied."""
+        steps, others = steps_of(pair.invoke.value), (REPLICA, STRANGER, PAUSE, MOVE)
+        if all(step.line in others for step in steps):
+            return None
+        if pair.done is None or pair.type != "ok":
+            return pair
+        transcript = transcript_of(pair.done.value)
+        times_us = [
+            its.answered
+            for step, its in zip(steps, transcript.heard, strict=True)
+            if its is not None and its.answered is not None
+            if step.line not in others and _is_data(step, its.reply)
+        ]
+        if transcript.demoted or not times_us:
+            return Pair(pair.invoke, pair.done.completed("fail"))
+        time = pair.done.time - max(0, transcript.took - max(times_us)) * 1000
+        return Pair(pair.invoke, replace(pair.done, time=max(time, pair.invoke.time)))
+
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return nothing: the log is audited only as a whole."""
         return []
@@ -218,6 +243,8 @@ def _check_slots(answered: Iterable[tuple[Step, Any]]) -> None:
 
 
 def _is_data(step: Step, reply: Any) -> bool:
-    """Return whether a reply says that a command on keys was executed."""
-    refused = reply in ("QUEUED", {"error": REFUSED}, {"error": "EXECABORT"})
+    """Return whether a reply says that a command on keys was executed. The reply may be as the
+    player received it, or as the transcript stores it."""
+    error = reply.get("error") if isinstance(reply, dict) else error_in(reply)
+    refused = reply == "QUEUED" or error in (REFUSED, "EXECABORT")
     return not refused and step.name not in ("MULTI", "DISCARD", "UNWATCH", "ROLE")

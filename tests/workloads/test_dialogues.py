@@ -169,3 +169,23 @@ def test_a_real_server_is_explained(tmp_path: Path, any_server: Path) -> None:
     results = run(tmp_path, target="redis", binary=str(any_server), time_limit_s=4.0, seed=1)
     assert results.valid is True, results.why
     assert results.claims["dialogues"].evidence["replies"] > 500
+
+
+def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
+    """No primary can hold a lease while every node is partitioned from the log."""
+    steps = [["r", [["GET", KEY]], ANSWER], ["a", [["GET", KEY]], ANSWER]]
+    # The number selects the replica. These avoid the former primary, which closes connections.
+    dialogues = [operation(0.1 * n, 0, "dialogue", [3 * n + 1, steps]) for n in range(1, 14)]
+    grudge = {node: list(AZS) for node in ("n1", "n2", "n3")}
+    done = simulate(
+        tmp_path, fault("partition-log", 0.2, 1.4, kind="log", grudge=grudge),
+        workload="dialogues", time_limit_s=1.5, options=SIMULATED["options"],
+        operations=dialogues, max_unavailable_s=0.5,
+    )  # fmt: skip
+    pairs = done.recorded.pairs
+    assert all(pair.type == "ok" for pair in pairs)
+    parts = [Dialogues.primary_part(pair).type for pair in pairs]
+    assert parts == ["ok"] * 3 + ["fail"] * 10
+    verdict = done.results.claims["availability"]
+    assert verdict.valid is False, verdict.why
+    assert verdict.evidence["window_count"] == 1

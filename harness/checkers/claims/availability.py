@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -27,7 +27,7 @@ class Availability:
     the first attempt to the next success, in the whole database or in any one shard. `reads`: kinds
     of operation that can't write. `keys_of`: returns the keys of an operation. `steady`: clients
     always have something to do; an application may not, and then only the time counts for which its
-    writes failed."""
+    writes failed. `primary_part`: see `UsesSeveralNodes`."""
 
     def __init__(
         self,
@@ -36,11 +36,13 @@ class Availability:
         keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
         *,
         steady: bool = True,
+        primary_part: Callable[[Pair], Pair | None] | None = None,
     ) -> None:
         self._most_s = most_s
         self._reads = reads
         self._keys_of = keys_of
         self._steady = steady
+        self._primary_part = primary_part or (lambda pair: pair)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         owner = _owner(recorded)
@@ -49,11 +51,12 @@ class Availability:
             keys = [] if owner is None else self._keys_of(pair.invoke)
             return owner(keys[0]) if owner is not None and keys else ""
 
-        measured = _measured(recorded, shard_of)
+        attempts = list(self._attempts(recorded))
+        measured = _measured(recorded, attempts, shard_of)
         if self._most_s is None and self._steady:
             return measured
         writes: dict[str, list[Pair]] = {}  # by shard; "" is the only one
-        for p in recorded.primary_pairs:
+        for p in attempts:
             if p.invoke.f not in self._reads:
                 writes.setdefault(shard_of(p), []).append(p)
         overall_s, by_shard_s = self._longest_outages(writes, recorded.ended_at)
@@ -85,6 +88,17 @@ class Availability:
             return Verdict(valid=valid, why=why, evidence=outages)
         why = f"{why}; {measured.why}"
         return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
+
+    def _attempts(self, recorded: Recorded) -> Iterator[Pair]:
+        """Yield the operations that were meant for the primary. Those that a replica answered
+        instead count as failed."""
+        for pair in recorded.pairs:
+            if pair.invoke.node is not None:
+                continue
+            if pair.done is not None and not recorded.on_primary(pair):
+                yield Pair(pair.invoke, pair.done.completed("fail"))
+            elif (part := self._primary_part(pair)) is not None:
+                yield part
 
     def _longest_outages(
         self, writes: Mapping[str, Sequence[Pair]], end: int
@@ -170,9 +184,11 @@ def _apart(writes: Mapping[str, Sequence[Pair]], faults: Sequence[int]) -> int:
     return longest
 
 
-def _measured(recorded: Recorded, shard_of: Callable[[Pair], str]) -> Verdict:
-    """`shard_of`: returns the shard of an operation, "" if there is only one."""
-    pairs = [p for p in recorded.pairs if p.invoke.node is None]
+def _measured(
+    recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]
+) -> Verdict:
+    """`pairs`: the operations that were meant for the primary. `shard_of`: returns the shard of an
+    operation, "" if there is only one."""
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     if not times:
         why = "no operation on the primary succeeded, so availability could not be measured"

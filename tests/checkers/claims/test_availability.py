@@ -235,3 +235,14 @@ def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
         assert verdict.valid is (max(overall, *by_shard.values()) <= 8000), seed
         verdicts.add(verdict.valid)
     assert verdicts == {True, False}
+
+
+def test_reads_that_a_demoted_primary_answers_do_not_hide_an_outage() -> None:
+    history = overlapping(
+        [write(0, 1), *map(read, range(100, 2000, 100)), write(2000, 2001)]
+    ).history
+    for op in history:
+        if (op.f, op.type) == ("read", "ok"):
+            op.role = "replica"
+    windows = Availability().check(Recorded(history)).evidence["windows"]
+    assert windows == [{"from": 100 * MS, "to": 2001 * MS}]
