@@ -164,6 +164,12 @@ def test_a_difference_is_told_with_both_values(
     assert at_node in told.at_node
 
 
+@pytest.mark.parametrize(("command", "count"), [("PFCOUNT s", 0), ("PFADD s b", 1)])
+def test_hyperloglogs_may_differ_only_in_their_cached_count(command: str, count: int) -> None:
+    same = "DEL s", "PFADD s a"
+    assert compared(primary(*same, command), replica(*same)).count == count
+
+
 def test_what_differs_no_longer_at_the_next_look_is_the_same() -> None:
     behind = replica("SET s 0")
     asked = behind.calls

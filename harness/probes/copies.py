@@ -5,7 +5,8 @@ now (after a restart Redis begins another one), primary and replicas hold the sa
 which keys exist, as a read sees it, their types, values and absolute deadlines, the deadlines of
 fields of hashes, and groups of streams with their pending entries. The names of consumers are
 compared apart, as many versions do not replicate all. Encodings, idle times and access
-frequencies may differ. Of a vector set only the names of the elements are compared.
+frequencies may differ, and so may the cached count of a HyperLogLog.
+Of a vector set only the names of the elements are compared.
 A key whose deadline passes during a look is left out of it.
 
 A difference counts when it is the same in `LOOKS` looks, `PAUSE_S` apart: nodes that agree have
@@ -486,6 +487,8 @@ def _comparable(type: str, value: Any) -> Any:
         return tuple(sorted(value))
     if type == "hash":
         return tuple(sorted(zip(value[::2], value[1::2], strict=True)))
+    if isinstance(value, str) and value.startswith("HYLL") and len(value) > 16:
+        value = value[:8] + "\0" * 8 + value[16:]  # PFCOUNT on a replica caches its result there
     if isinstance(value, str) and len(value) > 4 * SHOWN:
         digest = hashlib.sha256(value.encode("latin-1")).hexdigest()[:16]
         return f"{value[:SHOWN]}… ({len(value)} bytes, sha256 {digest})"
