@@ -350,8 +350,8 @@ def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]
     "max_recovery_s",
     type=Time(),
     help="Fail the run unless, within this time after the last fault, every shard accepts writes "
-    "and every replica follows its primary.  [default: 60s, or longer if the settings of existing "
-    "servers require it]",
+    "and every replica follows its primary.  [default: 60s; for existing servers, their replicas' "
+    "repl-timeout plus 10s, if that is longer]",
 )
 @click.option(
     "--plan",
