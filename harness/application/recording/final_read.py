@@ -34,6 +34,7 @@ from harness.application.recording.resp import Words, reply_of
 
 Key = tuple[int, bytes]  # database and name
 Read = tuple[bytes, Words]  # a key, and a command that reads some of its state
+_NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB index is out of")
 FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
 AT_ONCE: Final = 200  # commands in one pipeline
 FIELDS_AT_ONCE: Final = 1000  # hash fields in one HPTTL
@@ -148,6 +149,8 @@ class _Reader:
     ) -> Generator[Frame, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
         (selected,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
+        if selected.startswith(_NO_SUCH_DATABASE):  # a MOVE or COPY to it must have failed
+            return {}
         if _is_error(selected):  # else the keys of another database would be read
             return dict.fromkeys(names, _text(selected))
         errors: dict[bytes, str] = {}
