@@ -11,6 +11,12 @@ UNREAD_RECORDS: Final = "idempotency records, which are not read"
 LISTED_CONSUMER: Final = "a deleted consumer that may have been created again"
 
 
+def may_be_invisible(command: Sequence[bytes]) -> bool:
+    """Return whether `invisible_writes` may yield a command, so that the history must keep it."""
+    names = [word.upper() for word in command[:2]]
+    return names[0] == b"XIDMPRECORD" or names == [b"XGROUP", b"DELCONSUMER"]
+
+
 def invisible_writes(history: Sequence[Done]) -> Iterator[tuple[Done, str]]:
     """Yield such writes with the reason, given the answered operations on a key in order.
 

@@ -19,6 +19,7 @@ from operator import itemgetter
 from typing import Any, Final, cast
 
 from harness.application.checking.execution import executed, tried
+from harness.application.checking.invisible_writes import may_be_invisible
 from harness.application.checking.operations import Done
 from harness.application.recording.conversations import Exchange
 from harness.application.recording.keys import Keys
@@ -122,7 +123,8 @@ class StreamingVerifier:
             keys |= self._traced_keys(exchange)
         elif len(made) > 1 or made[0].f == "other":
             self.gave_up = True
-        if scripted or watched or made[0].type != "ok" or not database.rejected.isdisjoint(keys):
+        is_special = scripted or watched or any(may_be_invisible(each.words) for each in sent)
+        if is_special or made[0].type != "ok" or not database.rejected.isdisjoint(keys):
             self.reject(number, keys)
             return None
         if len(keys) > 1:

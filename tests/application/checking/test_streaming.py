@@ -125,6 +125,15 @@ def test_a_key_that_disappears_is_found_as_without_streaming(server_for, seed):
     assert server.tape.recording(**server.streamed()).seen.verified.commands > 0
 
 
+def test_a_write_whose_loss_no_reply_shows_is_not_verified(server_for):
+    server = server_for(0)
+    server.run(3)
+    server.round({1: ["XGROUP CREATE jobs g $ MKSTREAM", "XGROUP DELCONSUMER jobs g worker"]})
+    verified = server.tape.recording(**server.streamed()).verified_keys
+    assert verified
+    assert (0, b"jobs") not in verified
+
+
 @pytest.mark.parametrize(
     "command", ["FLUSHALL", "KEYS *", "DBSIZE", "MOVE s0 1", "EVAL return 0", "JSON.SET s0 . 1"]
 )
