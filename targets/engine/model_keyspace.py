@@ -104,6 +104,8 @@ class Keyspace:
         self.used: dict[bytes, Copy] = {}
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # the commands of which some reply was not compared
+        # By key: the script calls that read and replaced it after their interpretation had stopped.
+        self.rewritten: dict[bytes, set[Any]] = {}
         self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
         self.lapsed = 0
         self.clustered = False
@@ -301,6 +303,11 @@ class Keyspace:
             self.clear()
         elif entry is not None and entry.write:
             self.run(decoded(command), None, False, times)
+        elif entry is not None and entry.name == "PFCOUNT" and len(command) == 2:
+            # It caches its result in the key, except in a read-only script and on a node that has
+            # just become a replica.
+            strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
+            self.forget(strings, "PFCOUNT in a script")
 
     def skip(self, sent: Sent) -> bool:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""

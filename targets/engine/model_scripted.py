@@ -8,7 +8,7 @@ rest can write becomes unknown.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.history.script_events import (
@@ -35,6 +35,12 @@ _REFUSED: Final = frozenset(
     {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
      "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
 )  # fmt: skip
+_READING_PARTS: Final = frozenset(b"HGET HMGET ZMSCORE ZSCORE".split())
+_READING_ALL: Final = frozenset(
+    b"GET GETDEL GETEX GETRANGE GETSET HGETALL HVALS LINDEX LRANGE MGET ZRANGE ZRANGEBYSCORE "
+    b"ZREVRANGE".split()
+)
+_REPLACING: Final = frozenset(b"HMSET HSET LSET MSET PSETEX SET SETEX SETRANGE ZADD".split())
 _DELETED: Final = b"deleted"  # in place of a library's SHA-1
 _OTHERS: Final = b"*"  # in place of a name: the libraries that are not listed
 
@@ -132,7 +138,10 @@ class ScriptedKeyspace(Keyspace):
             if self._contradicts(done, words, seen, known, traced=trace is not None):
                 return False
         if trace is not None:
-            self._apply_trace(trace, done.executed if done else 0, times)
+            first = done.executed if done else 0
+            for key in _read_and_replaced(trace.commands[first:]):
+                self.rewritten.setdefault(key, set()).add(words[1])
+            self._apply_trace(trace, first, times)
         elif name.endswith("_RO"):
             pass
         elif done is None:
@@ -206,6 +215,21 @@ class ScriptedKeyspace(Keyspace):
         self.state.put(LIBRARIES_KEY, libraries)
         self.wrote([LIBRARIES_KEY], 0)
         return True
+
+
+def _read_and_replaced(commands: Sequence[Command]) -> Iterator[bytes]:
+    """Yield the keys of which some commands read a part and then replace it. The new value may be
+    computed from the old one, so it can carry a lost write's absence without contradicting it."""
+    read: dict[bytes, set[bytes | None]] = {}  # the fields or members; None stands for all
+    for command in commands:
+        name, arguments = command[0].upper(), command[2:]
+        for key in command[1:] if name in (b"MGET", b"MSET") else command[1:2]:
+            if name in _READING_PARTS:
+                read.setdefault(key, set()).update(arguments)
+            elif name in _READING_ALL:
+                read.setdefault(key, set()).add(None)
+            elif name in _REPLACING and not read.get(key, set()).isdisjoint([None, *arguments]):
+                yield key
 
 
 def _lists(libraries: Mapping[bytes, bytes], reply: Sequence[bytes]) -> bool:

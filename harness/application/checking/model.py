@@ -28,6 +28,7 @@ class Keyspace(Protocol):
     strangers: bool
     unbounded: bool
     skipped: set[str]  # the commands of which some reply was not compared
+    rewritten: dict[bytes, set[Any]]  # by key: the ids of uninterpreted calls that replaced it
     expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
     @property

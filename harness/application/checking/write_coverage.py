@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -21,11 +21,13 @@ from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
 from harness.application.checking.transfers import carries_data
+from harness.application.recording.values import commands_in
 from harness.checkers.write_risk import RiskWindow
 from harness.history.columns import OPEN
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"
+REWRITTEN: Final = "a script that read and replaced the value, and could not be interpreted"
 
 
 class UncheckedWrites(msgspec.Struct, kw_only=True):
@@ -80,6 +82,11 @@ class TrackingReplay(Replay):
     def skipped(self) -> set[str]:
         """The commands of which the model did not compare some reply."""
         return self._keyspace.skipped
+
+    @property
+    def rewritten(self) -> Mapping[bytes, Container[Any]]:
+        """By key, the script calls that read and replaced it without being interpreted."""
+        return self._keyspace.rewritten
 
     def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
         """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
@@ -166,6 +173,8 @@ class WriteCoverage:
             is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
             found = self._unchecked_on(key, history, unknown_at, listed_at if is_listed else -1)
             reasons = dict(found) | dict(invisible_writes(history))
+            if rewriting := replay.rewritten.get(key):
+                reasons |= dict.fromkeys(self._hidden(key, history, rewriting), REWRITTEN)
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
                 self._unchecked.setdefault(writes[op], (command_name(op.pair), reason, []))
@@ -192,6 +201,31 @@ class WriteCoverage:
             and (inherits or (done.time < window.end and window.node in (None, done.node)))
         ]
         return max(times, default=None)
+
+    def _hidden(self, key: bytes, history: Sequence[Done], calls: Container[Any]) -> Iterator[Done]:
+        """Yield the writes at risk whose key one of the script `calls` replaced after the fault,
+        before any read.
+
+        The script's trace gives the key's new value, which fits every later read, whether the
+        script computed it with or without these writes.
+        """
+        at_risk: dict[int, list[Done]] = {}  # by the time from which their loss is visible
+        read_at: dict[str | None, int] = {}  # by node: the start of its last read
+        for op in history:
+            assert op.pair.done is not None, "it was answered"
+            node = op.pair.done.node
+            if op.is_read:
+                read_at[node] = read_at.get(node, -1) if op.is_scripted else op.pair.invoke.time
+                continue
+            visible_at = self._loss_visible_at(op)
+            if any(command[1] in calls for command in commands_in(op.value[0]) if command[1:]):
+                for since in [at for at in at_risk if at <= op.pair.done.time and at != visible_at]:
+                    writes = at_risk.pop(since)
+                    yield from writes if read_at.get(node, -1) < since else ()
+            elif at_risk and overwrites(self._model, op, key):
+                at_risk.clear()
+            if visible_at is not None:
+                at_risk.setdefault(visible_at, []).append(op)
 
     def _unchecked_on(
         self, key: bytes, history: Sequence[Done], unknown_at: Mapping[int, str], read_at: int

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Sequence
 from typing import Any
@@ -23,7 +24,7 @@ from tests.support.exploration import seeds
 FAILOVER_MS = 10_000
 FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
 NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
-READS = {"GET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
+READS = {"GET", "HGET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
 Sent = tuple[int, str, Any]  # a time in ms, a command, and its reply; ... if it has none
 # Enough checked writes for a verdict.
 FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
@@ -36,6 +37,8 @@ def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]
     for process, (ms, command, reply) in enumerate(sorted(sent, key=lambda each: each[0])):
         words = command.split()
         f = "other" if "." in words[0] else "read" if words[0] in READS else "write"
+        if words[0] == "EVALSHA":
+            f = "script"
         seen = words[1:2] if f == "other" else None if reply is ... else reply
         node = "n2" if ms > FAILOVER_MS and FAILOVER in noted else "n1"
         asked = ["g", [words, seen if f == "other" else None, BEGAN_MS + ms, None]]
@@ -83,6 +86,30 @@ def test_writes_are_counted_and_not_keys() -> None:
     verdict = checked([*settings, *orders, *reads], NO_FAILOVER)["judged-keys"]
     assert verdict.valid == UNKNOWN
     assert verdict.why.startswith("10 of 19 acknowledged writes could not be checked: TS.ADD (10)")
+
+
+@pytest.mark.parametrize(
+    ("read", "write", "final", "hides"),
+    [
+        ("GET k", "SET k %d", ("GET k", "2"), True),
+        ("HGET k f", "HSET k f %d", ("HGET k f", "2"), True),
+        ("HGET k g", "HSET k f %d", ("HGET k f", "2"), False),
+        ("GET other", "SET k %d", ("GET k", "2"), False),
+    ],
+)
+@pytest.mark.parametrize("read_between", [False, True])
+def test_an_uninterpreted_script_hides_the_writes_that_it_reads_and_replaces(
+    read: str, write: str, final: tuple[str, str], hides: bool, read_between: bool
+) -> None:
+    scripts = {"a" * 40: "return redis.call('TIME')[1]"}
+    for n in (1, 2):
+        scripts[f"#{n}"] = json.dumps({"trace": [["TIME"], read.split(), (write % n).split()]})
+    sent = [(9500, f"EVALSHA {'a' * 40}#1 1 k", "1"), (15_000, f"EVALSHA {'a' * 40}#2 1 k", "1")]
+    sent += [(12_000, final[0], "1")] * read_between
+    sent += [(20_000, *final), (20_001, "GET other", None)]
+    seen = (0, TrafficSeen(connections=1, commands=1, empty=True, scripts=scripts))
+    verdict = checked([*FILLER, *sent], FAILOVER, seen)["judged-keys"]
+    assert verdict.valid == (UNKNOWN if hides and not read_between else True)
 
 
 PUSH, OPAQUE = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")

@@ -187,6 +187,19 @@ def test_a_loss_is_noticed_although_a_script_overwrites_the_key(tmp_path, observ
     assert False in server.verdicts()
 
 
+@pytest.mark.parametrize("cached", [False, True])
+def test_a_traced_count_may_cache_its_result_in_the_hyperloglog(tmp_path, cached):
+    server = Server(tmp_path)
+    server("PFADD", "visitors", "a", "b")
+    before = server.state.values[b"visitors"]
+    server("EVAL", "return redis.call('PFCOUNT', KEYS[1])", 1, "visitors")
+    assert server.state.values[b"visitors"] != before
+    if not cached:
+        server.state.put(b"visitors", before)
+    server("GET", "visitors")
+    assert False not in server.verdicts()
+
+
 def test_a_trace_shows_which_listed_keys_a_script_deleted(tmp_path):
     server = Server(tmp_path)
     server("EVAL", "for _, k in ipairs(redis.call('KEYS', 'p*')) do redis.call('DEL', k) end", 0)
