@@ -31,7 +31,7 @@ KEYS = ["s", "e", "l", "c", "z", "h", "x", "absent"]
 def text(value: Any) -> Any:
     """Return a reply as a client sees it."""
     if isinstance(value, bytes):
-        return value.decode()
+        return value.decode("latin-1")
     if isinstance(value, Error):
         return RuntimeError(str(value))
     return list(map(text, value)) if isinstance(value, (list, tuple)) else value

@@ -65,7 +65,7 @@ def test_a_simulated_run_ends_there_and_is_invalid(tmp_path: Path, breaks, nemes
     assert [event.what for event in events.of(InvariantBroken)] == [
         InvariantBroken(process="az1", what=RULE)
     ]
-    assert f"az1: {RULE}" in results.why
+    assert f"az1 violated an internal invariant: {RULE}" in results.why
     assert RULE in judged.run.report.read_text()
     assert 1.8e9 < events.of(Ended)[0].time < 2e9
     assert judged.recorded.final_index is None, "nobody read everything once more"
