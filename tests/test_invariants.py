@@ -123,5 +123,6 @@ def test_a_run_on_real_processes_goes_on(tmp_path: Path, monkeypatch: pytest.Mon
     spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)
     results = campaign.run(spec, folder, listeners=[kill_when_clients_start])
     assert results.valid is False
-    assert results.why.startswith(f"invariants: 1 server invariant was violated: n3: {RULE}")
+    assert results.why.startswith("invariants: 1 server invariant was violated: n3 ")
+    assert f"n3 violated an internal invariant: {RULE}" in results.why
     assert campaign.judge(folder).recorded.final_index is not None
