@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
+from harness.history.script_events import as_sent
 
 TAKE: Final = "return redis.call('LPOP', KEYS[1])"
 ACQUIRE: Final = (  # returns 1, or the number of who has the lock, negative
@@ -32,7 +33,7 @@ def changed(reply: Any) -> bool:
 
 def words_of(pair: Pair) -> tuple[str, ...]:
     """Return the words of a recorded command."""
-    return tuple(pair.invoke.value[1][0])
+    return tuple(as_sent(pair.invoke.value[1][0]))
 
 
 def reply_to(pair: Pair) -> Any:
