@@ -172,8 +172,13 @@ def test_correct_replies_are_accepted(server, templates):
         rng, both = random.Random(seed), Recording(server)
         unanswered = rng.choice([0, 0.1, 0.4])
         both.send("XGROUP CREATE k g 0 MKSTREAM" if templates is STREAMS else "DEL k")
+        # Replicas disagree on fields that expire within their lag, and on the unspecified result
+        # of a lexical range over different scores, which depends on a skip list's random levels.
+        may_diverge = templates is EXPIRY
         for _ in range(80):
             command = both.generate(rng.choice(templates), rng)
+            if command.startswith("ZREMRANGEBYLEX"):
+                may_diverge |= both.redis.call("ZCOUNT", "k", "(0", "+inf") != b":0\r\n"
             writes, _ = both.model.use_of(command.encode().split()) or (True, ())
             held = {} if writes else dict(both.keyspace.state.values)
             before = {key: Frozen(copied(value)) for key, value in held.items()}
@@ -183,7 +188,7 @@ def test_correct_replies_are_accepted(server, templates):
                 assert before == {key: Frozen(value) for key, value in held.items()}, command
             for key in list(both.keyspace.unknown):
                 assert both.send(f"DEL {key.decode()}")
-        if templates is not EXPIRY:  # replicas disagree on fields that expire within their lag
+        if not may_diverge:
             assert both.redis.call("WAIT", "1", "9000") == b":1\r\n"
             both.redis = both.replica  # which lacks what a failover may forget
         assert all(map(both.send, FINAL_READ)), "\n".join([f"seed {seed}", *both.log])
