@@ -13,8 +13,8 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from harness.application.checking.confirmed import model_defects
 from harness.application.confirmation.step import confirm
-from harness.application.confirmation.verdicts import model_defects
 from harness.application.recording.sharing import Sharing
 from harness.application.recording.shortening import shorten
 from harness.checkers.claims.promises import applicable

@@ -12,10 +12,10 @@ from harness.application.checking.checks import (
     KeptWrites,
     LinearizableReplies,
 )
+from harness.application.checking.confirmed import WithConfirmation
 from harness.application.checking.connections import Interrupted, SentAgain
 from harness.application.checking.coverage_check import EnoughWritesChecked
 from harness.application.checking.replicas import ValuesOfReplicas
-from harness.application.confirmation.verdicts import WithConfirmation
 from harness.checkers.verdict import Checker
 from harness.clients import Form, RedisConnection
 from harness.errors import UsageError

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.application.checking.blocking import settle
+from harness.application.checking.confirmed import without_model_defects
 from harness.application.checking.effects import Lost
 from harness.application.checking.expectations import Expectation, expectations
 from harness.application.checking.failovers import Failovers
@@ -44,7 +45,6 @@ from harness.application.checking.write_coverage import (
     TrackingReplay,
     WriteCoverage,
 )
-from harness.application.confirmation.verdicts import without_model_defects
 from harness.checkers.claims.expiry import ClockErrors
 from harness.checkers.claims.findings import TOLD_MAX, Findings
 from harness.checkers.claims.promotions import Promotions, promoted, terms_of_primaries

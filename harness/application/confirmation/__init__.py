@@ -2,5 +2,5 @@
 
 `step` is the step of a run. It selects operations (`selection`), sends them to a fresh server
 (`server`), compares the replies with the model and the recording (`comparison`), and stores the
-result in the history. The checks read only that stored result (`verdicts`).
+result in the history. The checks read only that stored result (`checking.confirmed`).
 """
