@@ -325,11 +325,18 @@ def _xrange(keyspace: Keyspace, sent: Sent) -> bool:
     return keyspace.check(sent, time_ms=0)
 
 
+def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
+    """Return whether a read names some stream with different ids."""
+    return len(set(keys)) < len(set(zip(keys, ids, strict=True)))
+
+
 def _xread(keyspace: Keyspace, sent: Sent) -> bool:
     call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
     o = read_options(call, sent.command, in_group=sent.entry.write)
     if b"$" in o.ids:  # it refers to the time of the call, not to that of the reply
         raise _UndecidedError
+    if o.block_ms is not None and o.group is None and _has_several_ids(o.keys, o.ids):
+        raise _UndecidedError  # Redis 7.0 waits for the first id only, later versions for each
     replies = dict(_array(each, 2)[:2] for each in _array(sent.seen)) if sent.known else {}
     most = o.most
     if (
@@ -378,7 +385,7 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
     groups = [_stream(keyspace, key).groups.get(command[2]) for key in o.keys]
     if None in groups:
         return _xread(keyspace, sent._replace(command=plain))
-    if len(set(o.keys)) < len(set(zip(o.keys, o.ids, strict=True))):
+    if _has_several_ids(o.keys, o.ids):
         raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
     replies = [_array(each, 2) for each in _array(sent.seen)] if sent.known else []
     for key, word, group in zip(o.keys, o.ids, filter(None, groups), strict=True):

@@ -7,6 +7,7 @@ it did what the same command does on that key alone.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -26,13 +27,15 @@ def _counted(words: Words) -> list[tuple[Any, Words]]:
 
 
 def _streams(words: Words) -> list[tuple[Any, Words]]:
+    """Omit a stream that is named with several ids: a reply does not show which one applied."""
     options = [str(word).upper() for word in words]
     at = options.index("STREAMS") + 1
     if "BLOCK" not in options[:at]:
         return []
     middle = (at + len(words)) // 2
-    both = zip(words[at:middle], words[middle:], strict=True)
-    return [(key, (*words[:at], key, since)) for key, since in both]
+    both = [*zip(words[at:middle], words[middle:], strict=True)]
+    ids = Counter(key for key, _ in set(both))
+    return [(key, (*words[:at], key, since)) for key, since in both if ids[key] == 1]
 
 
 _ALONE: Final[Mapping[str, Callable[[Words], list[tuple[Any, Words]]]]] = {
@@ -52,7 +55,7 @@ def alone(words: Sequence[Any]) -> Mapping[str, Words]:
         found = made(tuple(words))
     except (LookupError, ValueError):  # odd arguments, which the server has refused
         return {}
-    if len(found) < 2:
+    if [each for _, each in found] == [tuple(words)]:  # it names only one key
         return {}
     return {shortened(bytes_of(key).decode("latin-1")): each for key, each in found}
 

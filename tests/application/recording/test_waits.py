@@ -69,3 +69,15 @@ def test_who_got_no_answer_may_have_taken_one_of_any_key(tmp_path, line, kind, r
     for key, number in zip("qr", left, strict=True):
         tape.say(f"{count} {key}", b":%d\r\n" % number)
     assert (False not in verdicts(tape).values()) is valid
+
+
+@pytest.mark.parametrize("ids", ["$ 2-0", "2-0 $", "0 2-0", "2-0 0", "0 1-0", "0 0"])
+def test_a_read_that_waited_for_one_stream_twice_may_be_served_once(tmp_path, ids):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open(1)
+    tape.open(2)
+    tape.ask(f"XREAD BLOCK 0 STREAMS r r {ids}", 2)
+    tape.say("XADD r 1-1 f v", bulk(b"1-1"))
+    tape.tell(array(array(bulk(b"r"), ENTRIES)), 2)
+    tape.say("XLEN r", b":1\r\n")
+    assert False not in verdicts(tape).values()
