@@ -20,10 +20,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from harness.environments.trust_files import BUNDLE, CA
+
 VALID: Final = datetime.timedelta(days=30)
 SKEW: Final = datetime.timedelta(days=1)  # of the clocks of containers
 HOSTS: Final = ("127.0.0.1", "::1")
-CA, BUNDLE = "ca.pem", "bundle.pem"
 # Where systems keep the CAs that they trust, if OpenSSL does not say.
 SYSTEM: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt",
                  "/etc/ssl/cert.pem")  # fmt: skip

@@ -12,8 +12,6 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, cast
 
-from harness.environments.certificates import certified
-
 Begin = Callable[["_Half"], Awaitable[Any]]
 
 
@@ -22,6 +20,8 @@ class Secured:
     to trust us. `servers`: how to speak to these; None: without TLS."""
 
     def __init__(self, folder: Path, servers: ssl.SSLContext | None = None) -> None:
+        from harness.environments.certificates import certified  # slow, and needed only for TLS
+
         self._own = certified(folder)
         self._servers = servers
 
