@@ -31,6 +31,7 @@ _WRITES: Final = frozenset(
 _WRITES_BY_LENGTH: Final = {b"SET": 3, b"DEL": 2, b"UNLINK": 2}  # without options or further keys
 LONG_REPLY_BYTES: Final = 500
 CACHED_READS: Final = 64
+MAX_OUTCOME_SIZE: Final = 64  # the outcome of calls is unused, and cleared only to save memory
 
 
 class Direct:
@@ -67,7 +68,8 @@ class Direct:
             elif long_reads.get(command) == reply:
                 return True
         call = self._call
-        call.begin(self._context)
+        if len(call.reads) + len(call.effects) > MAX_OUTCOME_SIZE:
+            call.begin(self._context)
         expected = call.run(command)
         if encode(expected) != reply and encode(expected, 3) != reply:
             return False if writes else None

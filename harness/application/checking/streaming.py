@@ -31,7 +31,7 @@ from harness.application.recording.values import Long, word_of
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 
-BATCH: Final = 4096  # operations that are sorted together
+BATCH: Final = 256  # operations that are sorted together; few enough to stay in the CPU cache
 # Commands that may read or change keys that they do not name.
 _ANY_KEY: Final = SWEEPING | {b"DBSIZE", b"DEBUG", b"KEYS", b"MOVE", b"RANDOMKEY", b"SCAN"}
 _ANY_KEY_IF_NESTED: Final = _ANY_KEY | {b"COPY", b"FUNCTION", b"SELECT"}
@@ -78,7 +78,7 @@ class StreamingVerifier:
         self._waiting: list[tuple[int, _Database, Exchange, bool | Done]] = []
         self._due = BATCH
         self._executed_until = 0
-        self._latest: dict[int, int] = {}  # by connection: the time of its last operation
+        self._latest: dict[int, int] = {}  # by connection: its last time after `_executed_until`
         self._finished = False
 
     # --- classifying operations
@@ -177,7 +177,9 @@ class StreamingVerifier:
         if self._finished:
             return
         # Both bounds are at most the time of the reply, and keep the order of a pipeline.
-        time_ns = max(self.executed_ns, self._latest.get(session.number, 0), self._executed_until)
+        time_ns = self._latest.get(session.number, self._executed_until)
+        if self.executed_ns > time_ns:  # max() takes several times as long
+            time_ns = self.executed_ns
         self._latest[session.number] = time_ns
         self._waiting.append((time_ns, database, exchange, operation))
 
@@ -189,10 +191,11 @@ class StreamingVerifier:
         waiting.sort(key=_TIME)
         count = bisect_left(waiting, time_ns, key=_TIME)
         for _, database, exchange, operation in waiting[:count]:
-            if isinstance(operation, Done):
+            if not isinstance(operation, bool):
                 self._execute(database, operation)
                 continue
-            words, reply = exchange.words, cast(bytes, exchange.reply)
+            words, reply = exchange.words, exchange.reply
+            assert reply is not None
             if words[1] in database.rejected:
                 continue
             correct = database.direct.execute(words, reply, operation)
@@ -203,8 +206,8 @@ class StreamingVerifier:
             elif not self.observed:
                 self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
         del waiting[:count]
-        self._executed_until = max(self._executed_until, time_ns)
-        self._latest = {number: ns for number, ns in self._latest.items() if ns > time_ns}
+        until = self._executed_until = max(self._executed_until, time_ns)
+        self._latest = {number: ns for number, ns in self._latest.items() if ns > until}
         self._due = 2 * len(waiting) + BATCH
 
     def _execute_plain(self, database: _Database, exchange: Exchange) -> None:

@@ -17,7 +17,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import compress, islice
 from typing import IO, Any, Final
 
 from harness.application.recording.frames import (
@@ -26,7 +26,8 @@ from harness.application.recording.frames import (
     OPENED,
     REPLY,
     REQUEST,
-    Frame,
+    Batch,
+    batch_of,
     heard,
 )
 from harness.application.recording.performed import ANY
@@ -50,12 +51,15 @@ _VALUE_READS: Final[Mapping[bytes, Words]] = {
 }
 # A server without one of these commands is read without it.
 _OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
+# The commands whose replies may call for more reads, see `_next_reads`.
+_REVEALING: Final = frozenset({b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"})
+_ERROR: Final = ord("-")
 _UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
 
 
 def read_all(
     server: socket.socket, node: str, keys: Mapping[int, Sequence[bytes]], number: int
-) -> Generator[Frame, None, dict[Key, str]]:
+) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys on a connection to a node, and yield the frames.
 
     Args:
@@ -72,13 +76,13 @@ def read_all(
         OSError: The connection failed.
     """
     refused: dict[Key, str] = {}
-    yield Frame(OPENED, number, time.monotonic_ns(), node.encode())
+    yield Batch(OPENED, number, time.monotonic_ns(), [node.encode()])
     with server.makefile("rb") as replies:
         reader = _Reader(server, replies, number)
         for database, names in keys.items():
             errors = yield from reader.database(database, names)
             refused.update({(database, key): error for key, error in errors.items()})
-    yield Frame(CLOSED, number, time.monotonic_ns(), BY_APPLICATION)
+    yield Batch(CLOSED, number, time.monotonic_ns(), [BY_APPLICATION])
     return refused
 
 
@@ -105,7 +109,7 @@ def _next_reads(
             if type(element) is bytes:
                 yield b"VEMB", key, element
                 yield b"VGETATTR", key, element
-    elif command[0] == b"HGETALL":
+    elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
         fields = [field for field in _array(reply_of(reply))[::2] if type(field) is bytes]
         for first in range(0, len(fields), FIELDS_AT_ONCE):
             some = fields[first : first + FIELDS_AT_ONCE]
@@ -129,7 +133,7 @@ def _field(pairs: Sequence[Any], name: bytes) -> Any:
 
 
 def _is_error(reply: bytes) -> bool:
-    return reply[:1] == b"-"
+    return reply[0] == _ERROR
 
 
 def _text(error: bytes) -> str:
@@ -146,7 +150,7 @@ class _Reader:
 
     def database(
         self, database: int, names: Sequence[bytes]
-    ) -> Generator[Frame, None, dict[bytes, str]]:
+    ) -> Generator[Batch, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
         (selected,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
         if selected.startswith(_NO_SUCH_DATABASE):  # a MOVE or COPY to it must have failed
@@ -169,23 +173,24 @@ class _Reader:
         yield from self._read(first, errors)
         return errors
 
-    def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Frame]:
+    def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
         """Send reads in pipelines, each followed by the reads that its replies call for."""
         wanted = (read for read in reads if read[1][0] not in self._unsupported)
         while some := list(islice(wanted, AT_ONCE)):
             replies = yield from self._pipeline([command for _, command in some])
             more: list[Read] = []
             for (key, command), reply in zip(some, replies, strict=True):
-                if not _is_error(reply):
-                    following = _next_reads(key, command, reply, self._unsupported)
-                    more += [(key, each) for each in following]
-                elif _is_unsupported(command, reply):
-                    self._unsupported.add(command[0])
-                else:
-                    errors.setdefault(key, _text(reply))
+                if _is_error(reply):
+                    if _is_unsupported(command, reply):
+                        self._unsupported.add(command[0])
+                    else:
+                        errors.setdefault(key, _text(reply))
+                elif command[0] in _REVEALING:
+                    for following in _next_reads(key, command, reply, self._unsupported):
+                        more.append((key, following))
             yield from self._read(more, errors)
 
-    def _pipeline(self, commands: Sequence[Words]) -> Generator[Frame, None, list[bytes]]:
+    def _pipeline(self, commands: Sequence[Words]) -> Generator[Batch, None, list[bytes]]:
         """Send commands, yield their frames and return the raw replies.
 
         Frames are yielded after the last reply, so the consumer's work does not lengthen the
@@ -197,13 +202,14 @@ class _Reader:
         self._server.sendall(b"".join(requests))
         replies = [reply_from(self._replies) for _ in requests]
         returned = time.monotonic_ns()
-        kept = [i for i, reply in enumerate(replies) if not _is_unsupported(commands[i], reply)]
-        for i in kept:
-            yield Frame(REQUEST, number, called, requests[i])
-        for i in kept:
-            yield Frame(REPLY, number, returned, replies[i])
-        self._recorded += len(kept)
-        yield heard(number, returned, self._recorded)
+        recorded = replies
+        if any(map(_is_error, replies)):
+            kept = [not _is_unsupported(*each) for each in zip(commands, replies, strict=True)]
+            requests, recorded = list(compress(requests, kept)), list(compress(replies, kept))
+        yield Batch(REQUEST, number, called, requests)
+        yield Batch(REPLY, number, returned, recorded)
+        self._recorded += len(recorded)
+        yield batch_of(heard(number, returned, self._recorded))
         return replies
 
 
@@ -213,16 +219,19 @@ def _is_unsupported(command: Words, reply: bytes) -> bool:
 
 def packed(command: Sequence[bytes]) -> bytes:
     """Return a command as servers take it."""
-    return b"*%d\r\n" % len(command) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in command)
+    request = [b"*%d\r\n" % len(command)]
+    for word in command:
+        request.append(b"$%d\r\n%b\r\n" % (len(word), word))
+    return b"".join(request)
 
 
 def reply_from(replies: IO[bytes]) -> bytes:
     """Return the next reply in RESP2, as it came. Raises OSError."""
     head = replies.readline()
-    if not head.endswith(b"\r\n"):
+    if head[-2:] != b"\r\n":
         raise ConnectionResetError("the server closed the connection")
-    if head[:1] == b"$" and head[1:2] != b"-":
+    if head[0] not in b"$*" or head[1] in b"-":  # a single line, or null
+        return head
+    if head[0] in b"$":
         return head + replies.read(int(head[1:]) + 2)
-    if head[:1] == b"*" and head[1:2] != b"-":
-        return head + b"".join(reply_from(replies) for _ in range(int(head[1:])))
-    return head
+    return head + b"".join([reply_from(replies) for _ in range(int(head[1:]))])

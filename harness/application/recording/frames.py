@@ -29,8 +29,10 @@ BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
 _HEAD: Final = struct.Struct("<BIQI")
+_SHARED_BYTES: Final = 13  # of the head: the kind, the connection and the time
+_SPLIT_HEAD: Final = struct.Struct(f"<{_SHARED_BYTES}sI")
 HEAD_BYTES: Final = _HEAD.size
-_CHUNK: Final = 1 << 20
+_CHUNK: Final = 1 << 16
 
 
 class Frame(msgspec.Struct, frozen=True, gc=False):
@@ -42,6 +44,22 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     data: bytes = b""
 
 
+class Batch(msgspec.Struct, frozen=True, gc=False):
+    """Consecutive frames that differ only in their data, such as the requests of a pipeline."""
+
+    kind: int
+    connection: int
+    time: int
+    data: list[bytes]
+
+    def frames(self) -> list[Frame]:
+        return [Frame(self.kind, self.connection, self.time, data) for data in self.data]
+
+
+def batch_of(frame: Frame) -> Batch:
+    return Batch(frame.kind, frame.connection, frame.time, [frame.data])
+
+
 def heard(connection: int, time: int, replies: int) -> Frame:
     """Return the frame that says how many replies the application was given so far."""
     return Frame(HEARD, connection, time, replies.to_bytes(4, "little"))
@@ -49,8 +67,13 @@ def heard(connection: int, time: int, replies: int) -> Frame:
 
 def write(file: IO[bytes], frame: Frame) -> None:
     """Append a frame to a file."""
-    file.write(_HEAD.pack(frame.kind, frame.connection, frame.time, len(frame.data)))
-    file.write(frame.data)
+    write_batch(file, batch_of(frame))
+
+
+def write_batch(file: IO[bytes], batch: Batch) -> None:
+    """Append the frames of a batch to a file."""
+    kind, connection, time, pack = batch.kind, batch.connection, batch.time, _HEAD.pack
+    file.write(b"".join([pack(kind, connection, time, len(data)) + data for data in batch.data]))
 
 
 def data_at(file: IO[bytes], at: int) -> bytes:
@@ -60,33 +83,47 @@ def data_at(file: IO[bytes], at: int) -> bytes:
 
 
 def read(path: Path) -> Iterator[Frame]:
-    """Yield the frames of a file, all but one that was cut off at its end.
+    """Yield the frames of a file one by one, see `read_batches`."""
+    for batch in read_batches(path):
+        yield from batch.frames()
 
-    Raises `HistoryError` if the file can't be read, or has something else than frames.
+
+def read_batches(path: Path) -> Iterator[Batch]:
+    """Yield the frames of a file, except one that was cut off at its end.
+
+    Raises `HistoryError` if the file can't be read, or contains anything but frames.
     """
     try:
         with path.open("rb") as file:
-            yield from _frames(path, file)
+            yield from _batches(path, file)
     except OSError as e:
         raise HistoryError(f"cannot read {path}: {e.strerror or e}") from e
 
 
-def _frames(path: Path, file: IO[bytes]) -> Iterator[Frame]:
-    chunk, at, passed = b"", 0, 0
+def _batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
+    chunk, at, passed, unpack = b"", 0, 0, _SPLIT_HEAD.unpack_from
     while True:
         size, whole = 0, len(chunk)
-        while whole - at >= HEAD_BYTES:
+        last_head = whole - HEAD_BYTES
+        while at <= last_head:
             kind, connection, time, size = _HEAD.unpack_from(chunk, at)
             if not OPENED <= kind <= PORT:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{passed + at} (kind {kind})"
                 )
-            end = at + HEAD_BYTES + size
-            if end > whole:
+            data = []
+            head = shared = chunk[at : at + _SHARED_BYTES]
+            while head == shared and (end := at + HEAD_BYTES + size) <= whole:
+                data.append(chunk[end - size : end])
+                at = end
+                if at > last_head:
+                    break
+                head, size = unpack(chunk, at)
+            if not data:
                 break
-            yield Frame(kind, connection, time, chunk[at + HEAD_BYTES : end])
-            at = end
+            yield Batch(kind, connection, time, data)
+            size = 0
         more = file.read(max(_CHUNK, size))
         if not more:
             return

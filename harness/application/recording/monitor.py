@@ -18,18 +18,18 @@ from harness.application.recording.resp import Words, words_of
 
 GAP: Final = b"\r\n+gap\r\n"  # written where the observer lost its connection
 CLOSED: Final = b"+closed\r\n"  # written where the server closed it after a complete write
-CHUNK_BYTES: Final = 1 << 16
+CHUNK_BYTES: Final = 1 << 15
 END_NS: Final = 1 << 62  # after all output
 RESOLUTION_NS: Final = 2_000  # of MONITOR's timestamps, which are truncated to microseconds
 SCRIPT_CALLS: Final = frozenset(
     {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
 )
-# Groups: the marker GAP or CLOSED, or else the time, a command of a script, the client's port, and
-# the arguments if they are needed (a script call or a PING).
+# Groups: the time, a command of a script, the client's port, and the arguments if they are needed
+# (a script call or a PING); or else the marker GAP or CLOSED. The literal prefix makes the search
+# for the next line fast.
 _LINE: Final = re.compile(
-    rb"^\+(?:(gap|closed)|(\d+\.\d+) \[\d+ (?:lua\] ([^\r]*)|[^ ]*?:(\d+)\] "
-    rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|))',
-    re.MULTILINE,
+    rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
+    rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|)|(gap|closed))'
 )
 
 
@@ -96,7 +96,7 @@ class _Output:
             self.read_ns = END_NS
             return
         lines, _, self._rest = (self._rest + more).rpartition(b"\n")
-        self._take(lines)
+        self._take(b"\n" + lines)
 
     def _drop_others(self, time_ns: int) -> None:
         """Forget the past lines of replication links and of the harness's own connections."""
@@ -107,7 +107,7 @@ class _Output:
 
     def _take(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
-        for marker, seconds, of_script, port, arguments in _LINE.findall(lines):
+        for seconds, of_script, port, arguments, marker in _LINE.findall(lines):
             if marker:
                 if self._script is not None:
                     self._script.ended = marker == b"closed"

@@ -16,14 +16,14 @@ from typing import Final, NamedTuple
 from harness.application.recording import frames
 from harness.application.recording.conversations import Conversation, Exchange
 from harness.application.recording.final_read import FUNCTIONS
-from harness.application.recording.frames import HEARD, REPLY, REQUEST
+from harness.application.recording.frames import HEAD_BYTES, HEARD, REPLY, REQUEST, Batch
 from harness.application.recording.grouping import grouped, looked_into
+from harness.application.recording.memory_budget import MAX_BYTES, MemoryBudget
 from harness.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
 from harness.application.recording.ordering import Operations
 from harness.application.recording.performed import ANY, Collected, Performed
-from harness.application.recording.resp import Words, words_of
+from harness.application.recording.resp import Words, words_of_each
 from harness.application.recording.roles import Primaries, find_replicas
-from harness.application.recording.room import MOST_BYTES, Room
 from harness.application.recording.sampling import Sampler, StreamingCheck
 from harness.application.recording.server import Server
 from harness.application.recording.sessions import Session
@@ -37,10 +37,10 @@ LONG: Final = 80  # characters of each reason
 UNSEEN: Final = "another connection could not be followed from then on"
 MAX_LAG_NS: Final = 500_000_000  # for which the streaming check waits for a late reply
 Calls = Counter[tuple[str, bytes]]  # by node and name of the command
-Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[frames.Frame]]
+Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
 
 
-def nothing_last(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[frames.Frame]:
+def nothing_last(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
     """Add nothing to a file of frames."""
     return ()
 
@@ -92,14 +92,16 @@ class _Connection:
             self.monitored.close()
 
     def _done(self, exchange: Exchange) -> None:
-        reply, executed_ns = exchange.reply, exchange.returned
+        reply, monitored = exchange.reply, self.monitored
         if reply is None:
-            exchange.returned = self.time
+            executed_ns, exchange.returned = exchange.returned, self.time
             self._all.unanswered[self._session.node, exchange.name] += 1
-        elif self.monitored is not None:
-            executed_ns = self.monitored.executed_ns(exchange)
-        if self.monitored is not None and (self._queued_scripts or exchange.name in SCRIPT_CALLS):
-            self._trace(self.monitored, exchange)
+        elif monitored is None:
+            executed_ns = exchange.returned
+        else:
+            executed_ns = monitored.executed_ns(exchange)
+        if (exchange.name in SCRIPT_CALLS or self._queued_scripts) and monitored is not None:
+            self._trace(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
         elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
@@ -157,42 +159,62 @@ class _Connections:
         return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
 
     def read(self, path: Path, most_bytes: int) -> None:
-        room, kept = Room(most_bytes), self.collected.operations
-        for frame in frames.read(path):
-            if not (room.has(frame) if self.sampler is None else len(kept) < room.operations):
-                self.cut(frame.time)
+        budget, kept = MemoryBudget(most_bytes), self.collected.operations
+        for batch in frames.read_batches(path):
+            if self.sampler is None:
+                fitting = budget.charge(batch)
+            else:
+                fitting = len(batch.data) if len(kept) < budget.operations else 0
+            if fitting < len(batch.data):
+                if fitting:
+                    self.take(Batch(batch.kind, batch.connection, batch.time, batch.data[:fitting]))
+                self.cut(batch.time)
                 return
-            self.take(frame)
-            if frame.kind == HEARD and self.must_restart:
+            self.take(batch)
+            if batch.kind == HEARD and self.must_restart:
                 return
 
-    def take(self, frame: frames.Frame) -> None:
-        at, kind, data = self._at, frame.kind, frame.data
-        self._at = at + frames.HEAD_BYTES + len(data)
-        connection = self._open.get(frame.connection)
+    def take(self, batch: Batch) -> None:
+        at, kind, time = self._at, batch.kind, batch.time
+        connection = self._open.get(batch.connection)
+        if kind == REQUEST and connection is not None:
+            connection.time, asked = time, connection.conversation.asked
+            self.commands += len(batch.data)
+            for data, words in zip(batch.data, words_of_each(batch.data), strict=True):
+                if words:
+                    asked(words, time, at)
+                at += HEAD_BYTES + len(data)
+            self._at = at
+            return
+        self._at = at + HEAD_BYTES * len(batch.data) + sum(map(len, batch.data))
+        if kind == REPLY and connection is not None:
+            connection.time, conversation = time, connection.conversation
+            for data in batch.data:
+                conversation.answered(data, time)
+                if conversation.lost is not None:
+                    self._lose(batch, conversation.lost)
+                    return
+        else:
+            for data in batch.data:
+                self._take_event(batch, data)
+
+    def _take_event(self, batch: Batch, data: bytes) -> None:
+        kind, connection = batch.kind, self._open.get(batch.connection)
         if connection is None:  # unless it is new, it was lost before
             if kind == frames.OPENED:
-                self._begin(frame)
+                self._begin(batch, data.decode())
             return
-        connection.time = frame.time
-        if kind == REQUEST:
-            self.commands += 1
-            if words := words_of(data):
-                connection.conversation.asked(words, frame.time, at)
-        elif kind == REPLY:
-            connection.conversation.answered(data, frame.time)
-            if connection.conversation.lost is not None:
-                self._lose(frame, connection.conversation.lost)
-        elif kind == HEARD:
+        connection.time = batch.time
+        if kind == HEARD:
             connection.heard(int.from_bytes(data, "little"))
-            self._advance_check(frame.time)
+            self._advance_check(batch.time)
         elif kind == frames.PORT and self._monitor is not None:
-            since, node = self.opened[frame.connection]
+            since, node = self.opened[batch.connection]
             connection.monitored = self._monitor.connection(node, data, since)
         elif kind == frames.LOST:
-            self._lose(frame, data.decode())
+            self._lose(batch, data.decode())
         elif kind == frames.CLOSED:
-            self._open.pop(frame.connection).end()
+            self._open.pop(batch.connection).end()
 
     def _advance_check(self, now_ns: int) -> None:
         if self.sampler is not None and self.sampler.check.is_due():
@@ -201,18 +223,17 @@ class _Connections:
                 until = max(self._monitor.earliest_unanswered_ns(now_ns), now_ns - MAX_LAG_NS)
             self.sampler.check.execute_until(until)
 
-    def _begin(self, frame: frames.Frame) -> None:
-        node = frame.data.decode()
-        self.opened[frame.connection] = frame.time, node
-        session = Session(frame.connection, node, self.sampler or self.collected)
-        self._open[frame.connection] = _Connection(session, self)
+    def _begin(self, batch: Batch, node: str) -> None:
+        self.opened[batch.connection] = batch.time, node
+        session = Session(batch.connection, node, self.sampler or self.collected)
+        self._open[batch.connection] = _Connection(session, self)
 
-    def _lose(self, frame: frames.Frame, why: str) -> None:
-        connection = self._open.pop(frame.connection)
+    def _lose(self, batch: Batch, why: str) -> None:
+        connection = self._open.pop(batch.connection)
         connection.end()
         if not connection.conversation.replicates:
             self.lost[why] += 1
-            self.until = frame.time if self.until is None else self.until
+            self.until = batch.time if self.until is None else self.until
 
     def cut(self, time: int) -> None:
         """Follow no connection from this time on."""
@@ -235,7 +256,7 @@ def operations(
     said: Sequence[NodeRole] = (),
     whole: bool = False,
     last: Last = nothing_last,
-    most_bytes: int = MOST_BYTES,
+    most_bytes: int = MAX_BYTES,
     monitor: Callable[[], Monitor | None] = lambda: None,
     check: StreamingCheck | None = None,
     commands: int = 0,
@@ -303,9 +324,9 @@ def _append_final_read(path: Path, connections: _Connections, last: Last) -> Non
         names.append((0, FUNCTIONS))
     try:
         with path.open("ab") as file:
-            for frame in last(names, max(connections.opened, default=0) + 1):
-                frames.write(file, frame)
-                connections.take(frame)
+            for batch in last(names, max(connections.opened, default=0) + 1):
+                frames.write_batch(file, batch)
+                connections.take(batch)
     except OSError as e:
         raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
 

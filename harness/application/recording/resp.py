@@ -36,6 +36,15 @@ def words_of(request: bytes) -> Words:
     return tuple([b"".join(map(_unquoted, _PART.finditer(t))) for t in _TOKEN.findall(request)])
 
 
+def words_of_each(requests: list[bytes]) -> list[Words]:
+    """Return the words of each request. For a pipeline, this is faster than `words_of`."""
+    joined = b"".join(requests)
+    found, end = commands(joined)
+    if end == len(joined) and len(found) == len(requests):
+        return found
+    return [words_of(request) for request in requests]
+
+
 def _unquoted(part: re.Match[bytes]) -> bytes:
     escaped, plain, bare = part.groups()
     if escaped is None:

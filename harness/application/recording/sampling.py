@@ -6,7 +6,7 @@ uniform, and also has the operations that delimit an interruption.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
@@ -78,7 +78,7 @@ class Sampler:
         self.sampled: set[int] = set()
         self._collected = collected
         self._stride = commands // SAMPLE_SIZE | 1  # odd, as workloads often have even periods
-        self._counts: Counter[str] = Counter()
+        self._counts: defaultdict[str, int] = defaultdict(int)  # faster than a Counter
         self._kept: Counter[str] = Counter()
         self._until_next = 0
         self._kept_ns = 0
@@ -112,7 +112,8 @@ class Sampler:
         if resumes:
             self._writing.add(session.number)
         elif self._until_next > 0:
-            if exchange.returned - min(exchange.called, self._kept_ns) < SLOW_NS:
+            long_ago_ns = exchange.returned - SLOW_NS
+            if exchange.called > long_ago_ns and self._kept_ns > long_ago_ns:
                 return False
             # A deep pipeline makes thousands of operations slow at once; one represents them.
             if exchange.returned - self._kept_ns < SLOW_NS // 10:
@@ -125,11 +126,12 @@ class Sampler:
         return True
 
     def verified(self) -> Verified:
+        counts = Counter(self._counts)
         return Verified(
-            commands=self._counts.total(),
-            writes=self._counts.total() - self._counts["read"],
+            commands=counts.total(),
+            writes=counts.total() - counts["read"],
             keys=len(self.check.written()),
             observed=self.check.observed,
-            omitted=dict(sorted((self._counts - self._kept).items())),
+            omitted=dict(sorted((counts - self._kept).items())),
             stride=self._stride,
         )

@@ -68,6 +68,9 @@ class Session:
     def take(self, exchange: Exchange) -> None:
         """Follow an exchange. One without a reply is taken as executed, so that what came after it
         is understood."""
+        if self._queue is None and exchange.name not in _STATEFUL:
+            self._listener.command(self, exchange)
+            return
         name, reply = exchange.name, exchange.reply
         failed = reply is not None and reply[0] in b"-!"
         if self._queue is not None and name not in _AT_ONCE:
@@ -145,3 +148,4 @@ _CHANGES: Final[dict[bytes, Callable[[Session, Words], None]]] = {
     b"READWRITE": Session._readonly,
     b"RESET": Session._reset,
 }
+_STATEFUL: Final = frozenset({*_CHANGES, b"EXEC", b"WATCH"})

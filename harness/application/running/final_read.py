@@ -15,7 +15,7 @@ from harness.application.recording.final_read import (
     read_all,
     reply_from,
 )
-from harness.application.recording.frames import Frame
+from harness.application.recording.frames import Batch
 from harness.application.recording.performed import ANY
 from harness.application.running.variables import credentials_of
 from harness.clients import Credentials
@@ -31,7 +31,7 @@ TRIES: Final = 4  # for keys that can't be read yet, as while a server loads its
 AGAIN_S: Final = 1.0
 
 
-def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Frame]:
+def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
     """Read some keys, and yield the frames of that. `number`: that of the first connection. What
     can't be read makes the run unknown: it may be lost."""
     run.note(FinalBegan())
@@ -53,7 +53,7 @@ def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterat
 
 def _read(
     run: RunContext, wanted: Sequence[Key], numbers: Iterator[int]
-) -> Generator[Frame, None, dict[Key, str]]:
+) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys once, and yield the frames of that; return those that could not be read, and
     why."""
     credentials = credentials_of(run.target)

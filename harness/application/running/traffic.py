@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator
 from functools import partial
@@ -41,6 +42,7 @@ LOOK_S: Final = 0.05  # between two looks at who the primaries are
 ASKED: Final = 5  # times for the time: the quickest answer errs least
 SURE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
 MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
+GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
 
 
 @contextlib.asynccontextmanager
@@ -137,12 +139,15 @@ async def write(
     moved_ms = 0 if ahead_now_ms is None else round(ahead_now_ms - ahead_ms)
     offset = run.now() - time.monotonic_ns()
     file = run.folder.path / TRAFFIC
-    recording = operations(
-        file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
-        primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
-        last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
-        check=StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None,
-    )  # fmt: skip
+    check = StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None
+    with _rare_collections():
+        recording = operations(
+            file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
+            primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
+            last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
+            check=check,
+        )  # fmt: skip
+    del check  # frees the model's keyspace
     for _, key in recording.verified_keys:
         run.keys.setdefault(key.decode("latin-1"))
     before = None if found is None else found.before(recording)
@@ -155,6 +160,18 @@ async def write(
         run.note(await found.others(recording, whole=whole))
     for what in (*([lost] if lost else []), *_left_out(recording)):
         run.note(Doubt(what=what))
+
+
+@contextlib.contextmanager
+def _rare_collections() -> Iterator[None]:
+    """Collect garbage less often. Reading a recording creates many long-lived objects, and the only
+    reference cycles are those of the model's errors."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _may_sample(spec: Spec) -> bool:

@@ -52,6 +52,10 @@ def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = an
             sock.sendall(answer(words_of(reply_from(requests))))
 
 
+def frames_of(batches: Any) -> list[Any]:
+    return [frame for batch in batches for frame in batch.frames()]
+
+
 def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
     def answered(words: tuple[bytes, ...]) -> bytes:
         return b"*2\r\n$1\r\na\r\n$1\r\nl\r\n" if words[0] == b"KEYS" else answer(words)
@@ -60,7 +64,7 @@ def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
     server = Thread(target=serve, args=(theirs, answered))
     server.start()
     with ours:
-        made = list(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
+        made = frames_of(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
     server.join()
     asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
     assert (b"KEYS", b"*") in asked
@@ -72,7 +76,7 @@ def test_each_key_is_read_as_what_it_is() -> None:
     server = Thread(target=serve, args=(theirs,))
     server.start()
     with ours:
-        made = list(read_all(ours, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7))
+        made = frames_of(read_all(ours, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7))
     server.join()
     assert {frame.connection for frame in made} == {7}
     assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
@@ -97,11 +101,11 @@ def read_from(
     server.start()
     refused: dict[Any, str] = {}
 
-    def frames() -> Any:
+    def batches() -> Any:
         refused.update((yield from read_all(ours, "n1", {0: keys}, 1)))
 
     with ours:
-        requests = [frame.data for frame in frames() if frame.kind == REQUEST]
+        requests = [frame.data for frame in frames_of(batches()) if frame.kind == REQUEST]
     server.join()
     return [b" ".join(words_of(each)).decode() for each in requests[1:]], refused
 
@@ -223,7 +227,7 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
             target=SimpleNamespace(topology=lambda: Topology(shards)),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
         )
-        made = list(final_read.last_reading(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
+        made = frames_of(final_read.last_reading(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
         thread.join()
     assert {frame.connection for frame in made} == set(range(5, 5 + final_read.TRIES))
     assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]

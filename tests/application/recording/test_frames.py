@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import random
 import re
 
 import pytest
@@ -59,3 +60,18 @@ def test_another_file_is_refused_with_the_place(tmp_path):
         list(frames.read(path))
     with pytest.raises(HistoryError, match="cannot read"):
         list(frames.read(tmp_path / "none"))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_batches_keep_every_frame_at_any_chunk_boundary(tmp_path, monkeypatch, seed) -> None:
+    rng = random.Random(seed)
+    monkeypatch.setattr(frames, "_CHUNK", rng.choice([1, 17, 40, 300]))
+    written = [
+        Frame(kind, connection, time, rng.randbytes(rng.choice([0, 1, 5, 100])))
+        for kind, connection, time in (rng.choices([2, 3], k=3) for _ in range(100))
+        for _ in range(rng.randrange(1, 6))
+    ]
+    with (tmp_path / "traffic").open("wb") as file:
+        for frame in written:
+            frames.write(file, frame)
+    assert list(frames.read(tmp_path / "traffic")) == written
