@@ -62,7 +62,8 @@ check: $(VENV)/installed-test node_modules/installed
 	node_modules/.bin/tsc --project harness/report/viewer
 	node_modules/.bin/biome check --error-on-warnings
 
-# Each question says in one sentence what is missing.
+# Each check says in one sentence what is missing. pip does not byte-compile an editable install, so
+# with PYTHONDONTWRITEBYTECODE set, every run would spend about 2 s compiling the sources.
 $(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp harness/native/preload/*)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 	  echo "$(PYTHON) is not Python 3.11 or newer: install one, or give make PYTHON=python3.12" >&2; exit 1; }
@@ -74,6 +75,7 @@ $(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp
 	@echo "installing into $(VENV): about a minute, compiles a small C++ core"
 	@$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --progress-bar off --editable .
+	@$(BIN)/python -m compileall -qq harness targets
 	@touch $@
 
 # The packages alone, as `pip install '.[test]'` would compile the core again.
