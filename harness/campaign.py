@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 from harness.application.checking.confirmed import model_defects
 from harness.application.confirmation.step import confirm
-from harness.application.recording.sharing import Sharing
+from harness.application.recording.interning import InterningDecoder
 from harness.application.recording.shortening import shorten
 from harness.checkers.claims.promises import applicable
 from harness.environments.protocol import CanReplay
@@ -185,7 +185,7 @@ def _judged(folder: Run, say: Notify) -> Judged:
 def _recorded(folder: Run, record: RunRecord) -> tuple[Recorded, list[str]]:
     """Return what was recorded, with warnings. Raises `HistoryError`."""
     if record.spec.is_recorded:
-        history, warnings = read_history(folder.history, Sharing().decode)
+        history, warnings = read_history(folder.history, InterningDecoder().decode)
     else:
         history, warnings = read_history(folder.history)
     return Recorded(history, record, fenced="fenced" in promises_of(record)), warnings

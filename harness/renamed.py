@@ -68,15 +68,17 @@ _APPLICATION: Final = {
     "harness.running.beside": "running.existing_servers",
     "harness.running.program": "running.program",
     "harness.running.variables": "running.variables",
-    "harness.running.meanwhile": "running.meanwhile",
+    "harness.running.meanwhile": "running.background",
+    "harness.recording.room": "recording.memory_budget",
+    "harness.recording.sharing": "recording.interning",
     "harness.recording.last_reading": "recording.final_read",
     "harness.recording": "recording",
     **{
         f"harness.recording.{name}": f"recording.{name}"
         for name in (
             "conversations", "frames", "grouping", "keys", "listings", "operations", "ordering",
-            "performed", "replies", "resp", "roles", "room", "scripts", "server", "sessions",
-            "shapes", "sharing", "shortening", "values",
+            "performed", "replies", "resp", "roles", "scripts", "server", "sessions",
+            "shapes", "shortening", "values",
         )
     },
 }  # fmt: skip

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.application.running.meanwhile import inject, tell, wait
+from harness.application.running.background import inject, report_progress, wait
 from harness.application.running.phase import environment_of
 from harness.application.running.program import Program
 from harness.application.running.traffic import recorded
@@ -119,7 +119,7 @@ async def _play(run: RunContext, driver: Driver, callers: _Callers) -> None:
     over = callers.over
     listening = asyncio.create_task(driver.listen())
     listening.add_done_callback(lambda _: over.set())
-    telling = asyncio.create_task(tell(run, environment_of(run), over))
+    telling = asyncio.create_task(report_progress(run, environment_of(run), over))
     calling = [asyncio.create_task(callers.call(n)) for n in range(run.spec.concurrency)]
     first = asyncio.create_task(callers.answered.wait())
     try:

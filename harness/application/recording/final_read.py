@@ -218,7 +218,10 @@ def _is_unsupported(command: Words, reply: bytes) -> bool:
 
 
 def packed(command: Sequence[bytes]) -> bytes:
-    """Return a command as servers take it."""
+    """Encode a command in RESP."""
+    if len(command) == 2:  # most commands of the final read
+        name, key = command
+        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(key), key)
     request = [b"*%d\r\n" % len(command)]
     for word in command:
         request.append(b"$%d\r\n%b\r\n" % (len(word), word))

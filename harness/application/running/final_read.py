@@ -28,18 +28,18 @@ from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 10.0
 TRIES: Final = 4  # for keys that can't be read yet, as while a server loads its data
-AGAIN_S: Final = 1.0
+RETRY_DELAY_S: Final = 1.0
 
 
-def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
-    """Read some keys, and yield the frames of that. `number`: that of the first connection. What
-    can't be read makes the run unknown: it may be lost."""
+def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
+    """Read the written keys and yield the frames. `number`: that of the first connection. A key
+    that cannot be read may be lost, so it makes the run unknown."""
     run.note(FinalBegan())
     numbers = itertools.count(number)
     unread = dict.fromkeys(written, "")
     for attempt in range(TRIES):
         if attempt and unread:
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_DELAY_S)
         unread = yield from _read(run, list(unread), numbers)
     if unread:
         many = f"{len(unread)} of the {len(written)} keys that the application wrote"
@@ -54,8 +54,7 @@ def last_reading(run: RunContext, written: Sequence[Key], number: int) -> Iterat
 def _read(
     run: RunContext, wanted: Sequence[Key], numbers: Iterator[int]
 ) -> Generator[Batch, None, dict[Key, str]]:
-    """Read keys once, and yield the frames of that; return those that could not be read, and
-    why."""
+    """Read keys once and yield the frames; return the unread keys, each with the reason."""
     credentials = credentials_of(run.target)
     by_node, unread = _by_node(run, wanted)
     for node, keys in by_node.items():

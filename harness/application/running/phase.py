@@ -1,9 +1,9 @@
-"""The phases in which an application of the user's is the workload.
+"""The phase in which the user's application is the workload.
 
-It runs while the faults of the plan happen, and what it says to the database is recorded. The
-faults begin after its first write: before that a test suite collects its tests, and a fault would
-hit nothing. How long it takes is not known, so the plan has faults for the longest time that it
-may, at the same distances, and those that it does not live to see are left out.
+The application runs, and its commands are recorded, while the planned faults are injected. Faults
+begin after its first write: before that, a test suite is still collecting its tests, and a fault
+would affect nothing. Its duration is unknown, so the plan has faults for the whole time limit, and
+those after the application's end are skipped.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from harness.application.running.meanwhile import inject, tell, wait
+from harness.application.running.background import inject, report_progress, wait
 from harness.application.running.program import Program
 from harness.application.running.traffic import recorded
 from harness.application.running.variables import variables
@@ -21,7 +21,7 @@ from harness.history.events import Doubt
 from harness.nemesis.schedule import planned
 from harness.running.context import RunContext
 
-LOOK_S: Final = 0.05  # between two looks whether the application has written
+POLL_S: Final = 0.05  # while waiting for the first write
 
 
 def environment_of(run: RunContext) -> ServesApplications:
@@ -42,7 +42,7 @@ async def apply(run: RunContext) -> None:
     )
     run.begin("apply", "running the application")
     async with recorded(run, env):
-        use = _Use(run, env, program)
+        use = _ApplicationRun(run, env, program)
         try:
             await use.run()
         finally:
@@ -61,8 +61,8 @@ def unheard(heard: Heard) -> str:
     )
 
 
-class _Use:
-    """The application as it runs, once or again and again, and the faults meanwhile."""
+class _ApplicationRun:
+    """Runs the application, once or repeatedly, and injects the faults."""
 
     def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
         self._run, self._env, self._program = run, env, program
@@ -79,8 +79,8 @@ class _Use:
         try:
             async with asyncio.timeout(limit_s) as until:
                 others = [
-                    asyncio.create_task(self._disturb(until, limit_s)),
-                    asyncio.create_task(tell(self._run, self._env, self._over)),
+                    asyncio.create_task(self._inject_faults(until, limit_s)),
+                    asyncio.create_task(report_progress(self._run, self._env, self._over)),
                 ]
                 await self._repeat()
         except TimeoutError:
@@ -107,10 +107,10 @@ class _Use:
             if self._run.spec.repeat_s is None or said_nothing:
                 return
 
-    async def _disturb(self, until: asyncio.Timeout, limit_s: float) -> None:
+    async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:
         """Wait for the first write, from which the time counts, and inject the faults."""
         while not (self._over.is_set() or (await self._env.heard()).writes):
-            await wait(LOOK_S, self._over)
+            await wait(POLL_S, self._over)
         if self._over.is_set():
             return
         until.reschedule(asyncio.get_running_loop().time() + limit_s)

@@ -1,8 +1,8 @@
-"""The history of a time in which other programs use the database.
+"""Records the history while other programs use the database.
 
-What they say is a file of frames until they have ended, and only then operations: to make these
-while the programs run would take the processor from them. So what the harness itself records
-meanwhile is held, and all is written in the order of time, also when the run is interrupted.
+Their traffic is stored as frames and converted to operations only after they have ended, so that
+the conversion takes no CPU time from them. The harness's own events are buffered until then, and
+everything is written in time order, even if the run is interrupted.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from msgspec import structs
 from harness.application.checking.streaming import StreamingVerifier
 from harness.application.recording.operations import Last, Recording, nothing_last, operations
 from harness.application.running.existing_servers import Beside, beside
-from harness.application.running.final_read import last_reading
+from harness.application.running.final_read import read_final_state
 from harness.application.running.observer import Observer, observing
 from harness.application.running.variables import has_one_address
 from harness.clients import RedisConnection, replies
@@ -38,9 +38,9 @@ from harness.running.record import begin_time
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
 
-LOOK_S: Final = 0.05  # between two looks at who the primaries are
-ASKED: Final = 5  # times for the time: the quickest answer errs least
-SURE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
+POLL_S: Final = 0.05  # between two polls of the primaries
+CLOCK_SAMPLES: Final = 5  # TIME commands; the fastest reply has the smallest error
+SETTLE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
 MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
 GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
 
@@ -61,15 +61,15 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     run.undo.push_async_callback(run.primaries.stop_asking)
     run.primaries.begin_asking()
     run.recorder.hold()
-    looks = asyncio.create_task(_look(run, env))
+    polling = asyncio.create_task(_poll_primaries(run, env))
     last: Last = nothing_last
     try:
         yield
         await heal(run)
-        await asyncio.sleep(SURE_S)
-        last = partial(last_reading, run)
+        await asyncio.sleep(SETTLE_S)
+        last = partial(read_final_state, run)
     finally:
-        looks.cancel()
+        polling.cancel()
         try:
             await shielded(write(run, env, last, ahead_ms, model, found, observer))
         finally:
@@ -77,18 +77,18 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
                 (run.folder.path / TRAFFIC).unlink(missing_ok=True)
 
 
-async def _look(run: RunContext, env: ServesApplications) -> None:
-    """See who the primaries are, as else the recorder does whenever it writes, and lead the
-    application to its own."""
-    led_to: str | None = None
+async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
+    """Note changes of the primaries, which the recorder otherwise does on each write, and route the
+    application's address to the current primary."""
+    routed_to: str | None = None
     while True:
         run.primaries.see()
         primary = next(iter(run.target.topology().primaries), None)
-        if has_one_address(run.target) and primary not in (None, led_to):
+        if has_one_address(run.target) and primary not in (None, routed_to):
             with contextlib.suppress(EnvironmentFailed):
                 await env.follow(primary)
-                led_to = primary
-        await asyncio.sleep(LOOK_S)
+                routed_to = primary
+        await asyncio.sleep(POLL_S)
 
 
 async def _clock_ahead_ms(run: RunContext) -> float | None:
@@ -99,7 +99,7 @@ async def _clock_ahead_ms(run: RunContext) -> float | None:
     async def ask(connection: RedisConnection) -> None:
         nonlocal ahead
         answers = []
-        for _ in range(ASKED):
+        for _ in range(CLOCK_SAMPLES):
             asked = time.monotonic_ns()
             reply = await connection.call("TIME")
             took = time.monotonic_ns() - asked
@@ -158,7 +158,7 @@ async def write(
     if found is not None:
         whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
-    for what in (*([lost] if lost else []), *_left_out(recording)):
+    for what in (*([lost] if lost else []), *_omissions(recording)):
         run.note(Doubt(what=what))
 
 
@@ -181,8 +181,8 @@ def _may_sample(spec: Spec) -> bool:
     return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
 
 
-def _left_out(recording: Recording) -> Iterator[str]:
-    """Yield why not all that was recorded is judged."""
+def _omissions(recording: Recording) -> Iterator[str]:
+    """Yield the reasons why part of the recording is not checked."""
     if recording.cut is not None:
         yield (
             f"only the first {recording.seen.commands} commands ({recording.cut / 1e9:.0f} s of "

@@ -200,7 +200,7 @@ def test_a_command_is_packed_as_it_is_read() -> None:
 def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
     """A key without a primary is, and one that a server goes on to refuse; one that it refuses once
     is read again."""
-    monkeypatch.setattr(final_read, "AGAIN_S", 0)
+    monkeypatch.setattr(final_read, "RETRY_DELAY_S", 0)
     asked: list[bytes] = []
 
     def load(words: tuple[bytes, ...]) -> bytes:
@@ -227,7 +227,7 @@ def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> Non
             target=SimpleNamespace(topology=lambda: Topology(shards)),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
         )
-        made = frames_of(final_read.last_reading(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
+        made = frames_of(final_read.read_final_state(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
         thread.join()
     assert {frame.connection for frame in made} == set(range(5, 5 + final_read.TRIES))
     assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.application.recording.sharing import Sharing
+from harness.application.recording.interning import InterningDecoder
 from harness.history.files import encode, read_history
 from tests.application.recording.conversation import MS, Tape, bulk
 
@@ -57,7 +57,7 @@ def test_long_replies_that_are_equal_are_one_object(tape, tmp_path):
 
     path = tmp_path / "history.jsonl"
     path.write_bytes(b"".join(encode(op) + b"\n" for op in _numbered(ops)))
-    shared, _ = read_history(path, Sharing().decode)
+    shared, _ = read_history(path, InterningDecoder().decode)
     assert shared == read_history(path)[0]
     first, again, other, last, _, _ = (op.value[1][1] for op in shared if op.type == "ok")
     assert first is again is last
@@ -73,7 +73,7 @@ def test_operations_share_their_words_and_stay_the_same(tape, tmp_path):
     ops = tape.recording().operations
     path.write_bytes(b"".join(encode(op) + b"\n" for op in _numbered(ops)))
     plain, _ = read_history(path)
-    shared, _ = read_history(path, Sharing().decode)
+    shared, _ = read_history(path, InterningDecoder().decode)
     assert shared == plain
     invoke, done = shared[:2]
     assert invoke.value[1][0] is done.value[1][0]
@@ -87,7 +87,7 @@ def test_the_elements_of_a_list_that_grows_are_shared(tape, tmp_path):
     ops = list(tape.recording().operations)
     path = tmp_path / "history.jsonl"
     path.write_bytes(b"".join(encode(op) + b"\n" for op in _numbered(ops)))
-    for some in (ops, read_history(path, Sharing().decode)[0]):
+    for some in (ops, read_history(path, InterningDecoder().decode)[0]):
         first, second = (op.value[1][1] for op in some if op.type == "ok")
         assert list(second) == [name.decode() for name in names]
         assert all(one is other for one, other in zip(first, second, strict=False))

@@ -1,4 +1,4 @@
-"""What the harness does while another program uses the database: faults, and lines of progress."""
+"""Tasks that run alongside another program: fault injection and progress reports."""
 
 from __future__ import annotations
 
@@ -13,36 +13,36 @@ from harness.running.context import RunContext
 from harness.running.events import Going
 from harness.streams import stream
 
-TELL_S: Final = 1.0  # between two lines of progress
+PROGRESS_INTERVAL_S: Final = 1.0
 
 
 async def wait(seconds: float, over: asyncio.Event) -> None:
-    """Wait for so long, or until the program has ended."""
+    """Wait for some seconds, or until the program has ended."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await over.wait()
 
 
 async def inject(run: RunContext, faults: Generator, over: asyncio.Event) -> None:
-    """Have the nemesis perform what a generator says, until the program has ended."""
+    """Have the nemesis perform a generator's operations until the program has ended."""
     began, rng = run.now(), stream(run.spec.seed, "nemesis")
     while not over.is_set():
         context = Context(run.now() - began, 0, NEMESIS, rng, 1, 1, 1)
         step = faults.next(context)
         if step is None:
             return
-        answer, faults = step
-        if isinstance(answer, Later):
-            await wait((answer.time - context.time) / 1e9, over)
-        elif isinstance(answer, Op):
-            done = await run.perform(answer.f, answer.value)
+        action, faults = step
+        if isinstance(action, Later):
+            await wait((action.time - context.time) / 1e9, over)
+        elif isinstance(action, Op):
+            done = await run.perform(action.f, action.value)
             faults = faults.update(context, done)
 
 
-async def tell(run: RunContext, env: ServesApplications, over: asyncio.Event) -> None:
-    """Tell how far the program is, now and then."""
+async def report_progress(run: RunContext, env: ServesApplications, over: asyncio.Event) -> None:
+    """Emit the program's command counts and the active faults at regular intervals."""
     while not over.is_set():
-        await wait(TELL_S, over)
+        await wait(PROGRESS_INTERVAL_S, over)
         heard = await env.heard()
         active = ", ".join(ended.fault for ended in run.nemesis.healing())
         run.emit(

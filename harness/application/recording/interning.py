@@ -1,8 +1,8 @@
-"""Lets the operations of an application share what is the same in them, as there are millions.
+"""Decodes an application's history so that equal values share one object.
 
-A history tells the words of a command twice, where it begins and where it ends, the same keys again
-and again, and the same long replies to who asks often. As objects these would take most of the
-memory of a verdict.
+A history repeats a command's arguments in its invocation and its completion, and the same keys and
+long replies occur in many operations. As separate objects, they would take most of the memory of a
+check.
 """
 
 from __future__ import annotations
@@ -16,29 +16,29 @@ import msgspec
 from harness.application.recording.replies import SHORT, shared
 from harness.history.operations import Op
 
-_NUMBERS: Final = 1000
+_MAX_NUMBERS: Final = 1000
 _LONG: Final = 500  # bytes of a reply that is looked up before it is decoded
 _Text = msgspec.Raw
 
 
-class _Told(msgspec.Struct):
-    """A line of which only the value is looked at: the group of keys, and then the words, the reply
-    and two times, each still as the text that it is in the file."""
+class _RawOperation(msgspec.Struct):
+    """The value of an operation as undecoded JSON: the key group, then the arguments, the reply and
+    two times."""
 
     value: tuple[_Text, tuple[_Text, _Text, _Text, _Text]]
 
 
 _decoder = msgspec.json.Decoder(Op)
-_told = msgspec.json.Decoder(_Told)
+_raw_decoder = msgspec.json.Decoder(_RawOperation)
 
 
-class Sharing:
+class InterningDecoder:
     """Decodes the lines of a history, in their order."""
 
     def __init__(self) -> None:
         self._open: dict[int | str, Op] = {}
         self._replies: dict[bytes, Any] = {}  # long ones by digest
-        self._numbers: dict[int, int] = {}  # those of the last times and processes
+        self._numbers: dict[int, int] = {}  # recent times and process numbers
 
     def decode(self, line: bytes) -> Op:
         """Return the operation in a line. Raises `msgspec.MsgspecError`."""
@@ -46,13 +46,13 @@ class Sharing:
         op.f = intern(op.f)
         if op.node is not None:
             op.node = intern(op.node)
-        if _has_words(op):
-            self._share(op)
+        if _has_command(op):
+            self._intern(op)
         return op
 
     def _decode_long(self, line: bytes) -> Op:
         try:
-            text = bytes(_told.decode(line).value[1][1])
+            text = bytes(_raw_decoder.decode(line).value[1][1])
         except msgspec.ValidationError:  # an event
             text = b""
         if len(text) < _LONG:
@@ -60,38 +60,38 @@ class Sharing:
         digest = hashlib.blake2b(text, digest_size=16).digest()
         if digest not in self._replies:
             self._replies[digest] = shared(msgspec.json.decode(text))
-        at = line.rindex(text)  # the words before it may be the same
+        at = line.rindex(text)  # the arguments before it may be the same
         op = _decoder.decode(b"%bnull%b" % (line[:at], line[at + len(text) :]))
         op.value[1][1] = self._replies[digest]
         return op
 
-    def _share(self, op: Op) -> None:
-        told = op.value[1]
-        told[2:] = map(self._number, told[2:])
+    def _intern(self, op: Op) -> None:
+        command = op.value[1]
+        command[2:] = map(self._number, command[2:])
         if op.type == "invoke":
             op.process = self._number(op.process)
             self._open[op.process] = op
             if type(op.value[0]) is str:
                 op.value[0] = intern(op.value[0])
-            words = told[0]
+            words = command[0]
             for i, word in enumerate(words):
                 if type(word) is str and len(word) < SHORT:
                     words[i] = intern(word)
             return
-        began = self._open.pop(op.process, None)
-        if began is not None and began.value[1][0] == op.value[1][0]:
-            op.process = began.process
-            op.value[0] = began.value[0]
-            op.value[1][0] = began.value[1][0]
+        invocation = self._open.pop(op.process, None)
+        if invocation is not None and invocation.value[1][0] == op.value[1][0]:
+            op.process = invocation.process
+            op.value[0] = invocation.value[0]
+            op.value[1][0] = invocation.value[1][0]
 
     def _number(self, number: Any) -> Any:
-        """Return the same object for a number that came a short while ago."""
-        if len(self._numbers) > _NUMBERS:
+        """Return the same object for a number that occurred recently."""
+        if len(self._numbers) > _MAX_NUMBERS:
             self._numbers.clear()
         return self._numbers.setdefault(number, number)
 
 
-def _has_words(op: Op) -> bool:
+def _has_command(op: Op) -> bool:
     """Return whether the value is [group of keys, [words, reply, …]]."""
     value = op.value
     return (
