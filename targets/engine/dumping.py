@@ -7,7 +7,7 @@ from typing import Any
 from targets.engine import rdb
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
-from targets.engine.resp import OK, BadSyntax, Command, Error
+from targets.engine.resp import OK, BadSyntax, Command, ConflictingOptions, Error
 from targets.engine.table import ONE
 
 COMMANDS: Commands = Commands()
@@ -69,6 +69,8 @@ def _options(words: list[bytes]) -> tuple[bool, bool]:
             usage = word
             if not 0 <= integer(words.pop(0)) <= 255:
                 raise Error("ERR Invalid FREQ value, must be >= 0 and <= 255")
+        elif word in (b"IDLETIME", b"FREQ") and words:
+            raise ConflictingOptions
         else:
             raise BadSyntax
     return replace, absolute

@@ -18,7 +18,7 @@ from targets.engine.model_replies import (
     is_shortened,
 )
 from targets.engine.protocol import Context
-from targets.engine.resp import BadSyntax, Error
+from targets.engine.resp import BadSyntax, ConflictingOptions, Error
 from targets.engine.state import State
 from targets.engine.syntax import RANDOM
 from targets.engine.values import Set, SortedSet
@@ -121,7 +121,8 @@ def rejects_arguments(name: str, reply: Any, *, known: bool) -> bool:
     options may accept. `known`: the server's reply was seen, and decides in case of doubt."""
     if not isinstance(reply, Error) or reply.code != "ERR":
         return False
-    if not known and (str(reply).startswith(_OF_VALUES) or _is_of_counter(name, reply)):
+    is_never_valid = isinstance(reply, ConflictingOptions) or str(reply).startswith(_OF_VALUES)
+    if not known and (is_never_valid or _is_of_counter(name, reply)):
         return False
     return name not in _ARITHMETIC and not str(reply).startswith(_OF_DATA)
 

@@ -33,6 +33,7 @@ from targets.engine.model_replies import (
     is_error,
     reply_of,
 )
+from targets.engine.model_streams import is_refused_in_script
 from targets.engine.model_unknown_keys import run_on_unknown_keys
 from targets.engine.protocol import Context
 from targets.engine.resp import Command, Error, to_resp2
@@ -302,7 +303,8 @@ class Keyspace:
         if entry is not None and entry.name in FLUSHES:
             self.clear()
         elif entry is not None and entry.write:
-            self.run(decoded(command), None, False, times)
+            if not is_refused_in_script(self, command):
+                self.run(decoded(command), None, False, times)
         elif entry is not None and entry.name == "PFCOUNT" and len(command) == 2:
             # It caches its result in the key, except in a read-only script and on a node that has
             # just become a replica.

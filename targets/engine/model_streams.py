@@ -31,7 +31,7 @@ from targets.engine.model_uncertain_streams import (
 )
 from targets.engine.parsing import INT64, integer
 from targets.engine.protocol import Context
-from targets.engine.resp import Error
+from targets.engine.resp import Command, Error, RefusedInScript
 from targets.engine.stream_reads import SERVED_AT_ONCE, read_options
 from targets.engine.streams import (
     AddOptions,
@@ -323,6 +323,20 @@ def _xrange(keyspace: Keyspace, sent: Sent) -> bool:
         _require_unambiguous(stream, [below, asked.last])
         _observe_range(stream, asked, _ids(sent.seen))
     return keyspace.check(sent, time_ms=0)
+
+
+def is_refused_in_script(keyspace: Keyspace, command: Command) -> bool:
+    """Return whether a script may not execute a write that a client could. MONITOR shows the
+    command all the same."""
+    if command[0].upper() != b"XREADGROUP":
+        return False
+    call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
+    call.in_script = True
+    try:
+        read_options(call, command, in_group=True)
+    except Error as e:
+        return isinstance(e, RefusedInScript)
+    return False
 
 
 def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:

@@ -46,6 +46,14 @@ class BadSyntax(Error):
         super().__init__(text)
 
 
+class ConflictingOptions(BadSyntax):
+    """The reply to known options that exclude each other in every version."""
+
+
+class RefusedInScript(Error):
+    """The reply to a command that is valid only outside scripts."""
+
+
 class Double(float):
     """A double: `,1.5`; a bulk string in RESP2."""
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer, printable
 from targets.engine.protocol import Blocked
-from targets.engine.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error
+from targets.engine.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error, RefusedInScript
 from targets.engine.stream_groups import (
     mark_seen,
     read_after,
@@ -68,7 +68,9 @@ def read_options(call: Call, cmd: Command, *, in_group: bool) -> ReadOptions:
         if word == b"BLOCK" and more:
             if call.in_script and not call.version.since((7, 2), (7, 2)):
                 name = printable(cmd[0])
-                raise Error(f"ERR {name} command is not allowed with BLOCK option from scripts")
+                raise RefusedInScript(
+                    f"ERR {name} command is not allowed with BLOCK option from scripts"
+                )
             i += 1
             block_ms = integer(cmd[i], NOT_A_TIMEOUT)
             if block_ms < 0:
