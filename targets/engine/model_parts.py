@@ -15,7 +15,10 @@ from targets.engine.values import Hash, Set, SortedSet, Value
 
 Differences = dict[Hashable, Any]
 _NONE: Final[deque[bytes]] = deque()
+# A part of these kinds is a tuple that begins with its kind, or the kind alone.
 _DEADLINE: Final = "deadline"
+_GROUP: Final = "group"  # a consumer group's position, or one of its consumers
+_PENDING: Final = "pending"  # a pending entry of a consumer group
 _SETTING: Final = "setting"  # of a stream: what XCFGSET sets
 _COUNTERS: Final = "counters"  # of a stream: what XSETID sets
 
@@ -59,11 +62,12 @@ def _parts(value: Value | None) -> Mapping[Any, Hashable]:
     parts[_COUNTERS] = value.last_id, value.added, value.max_deleted
     parts.update({(_SETTING, name): setting for name, setting in value.settings})
     for name, group in value.groups.items():
-        parts.update(
-            {(name, c): "consumer" for c, mark in group.consumers.items() if mark == DURABLE}
-        )
-        parts[name] = group.last_id
-        parts.update({(name, i): (its.consumer, its.count) for i, its in group.pending.items()})
+        parts[_GROUP, name] = group.last_id
+        for consumer, mark in group.consumers.items():
+            if mark == DURABLE:
+                parts[_GROUP, name, consumer] = "consumer"
+        for entry_id, pending in group.pending.items():
+            parts[_PENDING, name, entry_id] = pending.consumer, pending.count
     return parts
 
 

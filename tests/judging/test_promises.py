@@ -35,7 +35,7 @@ def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
 def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
     results = lost_by_power(tmp_path, "pause")
     assert results.valid is False
-    assert results.claims["loss"].why.endswith("before a restart")
+    assert results.claims["loss"].why.endswith("last lost write; n1 lost them when it restarted")
     assert any(
         each.startswith("the target's guarantee under power faults is: with append")
         for each in results.warnings
@@ -154,5 +154,5 @@ def test_a_flush_by_the_user_is_explained_by_neither_clocks_nor_persistence(tmp_
     campaign.execute(spec, Run(tmp_path / "run"), plan=plan)
     results = campaign.judge(Run(tmp_path / "run")).results
     assert (results.valid, results.by_settings) == (False, False)
-    assert results.claims["loss"].why.endswith("without a known restart of n1")
+    assert results.claims["loss"].why.endswith("n1 lost them without a known restart")
     assert not [each for each in results.warnings if "promised" in each or "persistence" in each]

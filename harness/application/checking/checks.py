@@ -63,6 +63,7 @@ STALE: Final = TYPES["application-stale-primary"]
 # Commands that name no keys although their replies depend on keys. Not checked in transactions.
 KEYLESS_READS: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"
 MAX_GROUPS_IN_HEADLINE: Final = 2
+MAX_KEYS_IN_COUNTEREXAMPLE: Final = 100
 
 
 class Judged(msgspec.Struct):
@@ -282,7 +283,7 @@ class KeptWrites:
             findings.report(
                 LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
                 promotion="" if after is None else promoted(node, after[1], after[0] / 1e9),
-                time=start, effects=effects, total=len(lost),
+                time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
             )  # fmt: skip
         evidence["lost_commands"] = _by_command(lost)
         evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
@@ -309,7 +310,7 @@ class LinearizableReplies:
                 findings.report(
                     kind, rows, wrong=pair, command=describe(pair), connection=connection(pair),
                     reply=answer(pair), expected=expected and expected.reply,
-                    reason=expected and expected.reason(describe),
+                    reason=expected and expected.reason(describe), keys=_named_keys(op.keys),
                 )  # fmt: skip
         lost = len(_merged(judged.found.lost))
         evidence: dict[str, Any] = {"operations": judged.operations, "lost": lost}
@@ -333,6 +334,11 @@ class LinearizableReplies:
 def _with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
     is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
     return f"{'the final read ' * is_final}{describe(pair)} returned {answer(pair)}"
+
+
+def _named_keys(keys: Iterable[bytes]) -> list[str]:
+    """Return the keys that a counterexample lists. The history has only each operation's group."""
+    return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]
 
 
 def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
@@ -363,7 +369,7 @@ def _merged(lost: Iterable[Lost]) -> list[Lost]:
     for each in lost:
         first = found.setdefault(each.write.call, each)
         if first is not each:
-            write = replace(first.write, keys=first.write.keys | each.write.keys)
+            write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
             losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
             found[write.call] = Lost(write, first.shown, losses)
     return [found[call] for call in sorted(found)]

@@ -14,7 +14,10 @@ from harness.application.checking.formatting import is_error
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 
-TTL_PART: Final = "deadline"  # see `ServerModel.differences`
+# Kinds of parts in `ServerModel.differences`. A part is its kind, or a tuple that begins with it.
+TTL_PART: Final = "deadline"
+GROUP_PART: Final = "group"
+PENDING_PART: Final = "pending"
 # Commands that add to a part's value, so that earlier writes matter too. Commands that change bytes
 # or bits within a value are not among them: they may replace exactly what an earlier write set.
 ADDING: Final = frozenset(
@@ -23,7 +26,9 @@ ADDING: Final = frozenset(
 )  # fmt: skip
 
 
-Effect = Literal["missing", "reverted", "came-back", "ttl-reverted"]
+# How a key differs that exists with and without the lost writes.
+Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
+Effect = Literal["missing", "came-back"] | Change
 
 
 class KeyLoss(NamedTuple):
@@ -32,18 +37,18 @@ class KeyLoss(NamedTuple):
     Attributes:
         expected_until: When the key would have expired with the writes; 0 if they deleted it.
         actual_until: When it expires without them; 0 if it is absent.
-        only_ttl: Whether the values are equal.
+        change: What differs while the key exists either way.
     """
 
     expected_until: int
     actual_until: int
-    only_ttl: bool
+    change: Change
 
     def effect_at(self, time_ms: int) -> Effect | None:
         """Return what a read would show; None if the key has expired either way."""
         expected, actual = time_ms < self.expected_until, time_ms < self.actual_until
         if expected and actual:
-            return "ttl-reverted" if self.only_ttl else "reverted"
+            return self.change
         return "missing" if expected else "came-back" if actual else None
 
 
@@ -61,7 +66,8 @@ class Lost(NamedTuple):
 
     @property
     def keys(self) -> Iterable[bytes]:
-        return self.losses or self.write.keys or self.shown.keys  # a flush names no keys
+        """The affected keys. A flush names none, so those of the read stand in for them."""
+        return self.losses or self.write.keys or self.shown.keys
 
 
 def visible(losses: Mapping[bytes, KeyLoss], op: Done) -> dict[bytes, KeyLoss]:
@@ -139,7 +145,19 @@ class _Key:
 
     def loss(self) -> KeyLoss:
         differences = self._model.differences(self._first, self._current) or {}
-        return KeyLoss(self._until, self._first_until, differences.keys() == {TTL_PART})
+        return KeyLoss(self._until, self._first_until, _change_of(differences))
+
+
+def _change_of(differences: Mapping[Hashable, Any]) -> Change:
+    """Classify the differences between a key without the lost writes and with them."""
+    kinds = {part[0] if isinstance(part, tuple) else part for part in differences}
+    if kinds == {TTL_PART}:
+        return "ttl-reverted"
+    if kinds == {PENDING_PART} and all(expected is None for _, expected in differences.values()):
+        return "pending-again"
+    if kinds and kinds <= {GROUP_PART, PENDING_PART}:
+        return "group-reverted"
+    return "reverted"
 
 
 def effective(

@@ -525,7 +525,7 @@ class _Shard:
         primary first used the key."""
         for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
             op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)
-            exists = now.effect_at(op.value[3]) in ("reverted", "ttl-reverted")
+            exists = now.effect_at(op.value[3]) == now.change
             if exists and op.value[0][0] in EXISTENCE_READS:
                 continue
             if op.call > write.ret or overwrites(self._model, op, key):

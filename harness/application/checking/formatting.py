@@ -14,6 +14,8 @@ MAX_ARGUMENT_CHARS: Final = 48  # of a command's key, and of its other arguments
 MAX_REPLY_CHARS: Final = 80
 MAX_NESTED: Final = 3  # commands that are shown of a transaction or script
 _DIGEST: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
+# The recording inserts a number as their first argument, to identify each call.
+_NUMBERED: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
 Words = Sequence[Any]
 WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed
 
@@ -55,6 +57,8 @@ def command_text(words: Words, writes_of: WritesOf = lambda words: ()) -> str:
     name = str(words[0]).upper()
     if name == "EXEC":
         return f"MULTI {_joined([command_text(each, writes_of) for each in words[2]])} EXEC"
+    if name in _NUMBERED and words[1:] and str(words[1]).startswith("#"):
+        return _plain([words[0], *words[2:]])
     if not name.startswith(("EVAL", "FCALL")) or len(words) < 3:
         return _plain(words)
     script = "a script" if name.startswith("EVAL") else f"FCALL {_value(as_sent(words)[1])}"

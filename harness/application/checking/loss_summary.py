@@ -36,6 +36,8 @@ _VERBS: Final = {  # for one key, and for several
     "reverted": ("reverted", "reverted"),
     "came-back": ("came back", "came back"),
     "ttl-reverted": ("lost a TTL change", "lost a TTL change"),
+    "group-reverted": ("lost a consumer group change", "lost consumer group changes"),
+    "pending-again": ("has entries that are pending again", "have entries that are pending again"),
     None: ("lost a write", "lost writes"),
 }
 

@@ -85,10 +85,12 @@ class LossInSeconds:
             "first write"
         )
         if worst.successor == worst.node:
-            cause = " before a restart"
+            cause = f"{worst.node} lost them when it restarted"
             if not terms.was_restarted(worst.node):  # as after a fault of the user's
-                cause = f", without a known restart of {worst.node}"
-            why = f"{lost}, in a window of {span}{cause}"
+                cause = f"{worst.node} lost them without a known restart"
+            why = (
+                f"{lost}, in a window of {span} between the first and the last lost write; {cause}"
+            )
         valid: Valid = False
         if self._most_s is not None:
             if worst.seconds > self._most_s or not self._most_s:

@@ -6,12 +6,15 @@ from typing import Any
 
 import pytest
 
+from harness.application.checking.effects import effective
 from harness.application.checking.formatting import command_text, reply_text
+from harness.application.checking.operations import by_database
 from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.script_events import ScriptCall, encoded_call
+from targets.engine.model_recorded import RecordedCommands
 from tests.application.checking.test_checks import MS, application, sent
-from tests.application.checking.test_write_coverage import FAILOVER, Sent, checked
+from tests.application.checking.test_write_coverage import FAILOVER, NO_FAILOVER, Sent, checked
 
 SHA = "628bd136a573a06b346879695681af12ccef300f"
 PICKLE = "!\x80\x05\x95… (254 bytes, sha256 2a365061c5a2a365)"
@@ -43,10 +46,51 @@ def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
     ]  # fmt: skip
 
 
+STREAM = ["XADD k 1-1 f a", "XADD k 2-1 f b", "XGROUP CREATE k g 0"]
+DELIVER = "XREADGROUP GROUP g c COUNT 1 STREAMS k >"
+
+
+@pytest.mark.parametrize(
+    ("kept", "lost", "effect"),
+    [
+        ([*STREAM, DELIVER], ["XACK k g 1-1"], "pending-again"),
+        (STREAM, [DELIVER], "group-reverted"),
+        (STREAM, [DELIVER, "XACK k g 1-1"], "group-reverted"),
+        ([*STREAM, DELIVER], ["XCLAIM k g d 0 1-1"], "group-reverted"),
+        (STREAM, ["XGROUP DESTROY k g"], "group-reverted"),
+        ([*STREAM, DELIVER], ["XACK k g 1-1", "XADD k 3-1 f c"], "reverted"),
+        (["HSET k pending 1 group 1"], ["HDEL k pending"], "reverted"),
+        (["HSET k f 1"], ["HEXPIRE k 100 FIELDS 1 f"], "ttl-reverted"),
+    ],
+)
+def test_the_effect_names_what_differs(kept: list[str], lost: list[str], effect: str) -> None:
+    model = RecordedCommands.of("Redis 8.2.0")
+    keyspace = model.keyspace()
+    pairs = sent(*((command.split(), None) for command in [*kept, *lost])).pairs
+    (operations,) = by_database(pairs, model).values()
+    for op in operations[: len(kept)]:
+        keyspace.execute(op.f, op.value, False)
+    found = effective(
+        model, keyspace, lambda op: keyspace.execute(op.f, op.value, False), operations[len(kept) :]
+    )
+    assert {losses[b"k"].effect_at(0) for _, losses in found} == {effect}
+
+
+@pytest.mark.parametrize("failover", [FAILOVER, NO_FAILOVER])
+def test_a_lost_flush_names_every_key_that_shows_it(failover: Any) -> None:
+    commands: list[Sent] = [(1, "SET a 1", "OK"), (2, "SET b 1", "OK"), (9500, "FLUSHDB", "OK")]
+    commands += [(20_000, "GET a", "1"), (20_001, "GET b", "1")]
+    evidence = checked(commands, failover)["kept-writes"].evidence
+    assert evidence["lost_commands"] == [{"command": "FLUSHDB", "writes": 1, "keys": ["a", "b"]}]
+    assert [finding["keys"] for finding in evidence["findings"]] == [["a", "b"]]
+
+
 @pytest.mark.parametrize(
     ("words", "text"),
     [
         (["SET", "page", PICKLE, "EX", "3"], "SET page <254 bytes> EX 3"),
+        (["FLUSHALL", "#3"], "FLUSHALL"),
+        (["SWAPDB", "#3", "0", "1"], "SWAPDB 0 1"),
         (["SET", "page", ["\x80\x05"]], "SET page <2 bytes>"),
         (["SET", "page", "<html>… (254 bytes, sha256 2a365061c5a2a365)"], "SET page <html>…"),
         (["EVALSHA", f"{SHA}#7", "1", "limit", "60"], "a script on limit"),
