@@ -105,7 +105,7 @@ def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
     if not replays or judged.results.valid is not False or not isinstance(workload, Application):
         return judged
     say("replaying the counterexamples on a fault-free server")
-    replayed = confirm(judged.record, recorded, workload.judgement.of(recorded).found)
+    replayed = confirm(judged.record, recorded, workload.analyzer.of(recorded).found)
     if replayed is None:
         return judged
     known_defects = model_defects(recorded)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from harness.application.checking.checks import (
-    Judgement,
+    Analyzer,
     KeptWrites,
     LinearizableReplies,
 )
@@ -38,7 +38,7 @@ class Application:
 
     def __init__(self, options: WorkloadOptions) -> None:
         self._model = load("harness.models", "application").of(options.server)
-        self.judgement = Judgement(self._model)
+        self.analyzer = Analyzer(self._model)
 
     def notes(self) -> Sequence[str]:
         unjudged: Sequence[str] = self._model.unjudged
@@ -63,9 +63,9 @@ class Application:
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the checks of the database's behavior, which share one analysis."""
         return {
-            "kept-writes": WithConfirmation(KeptWrites(self.judgement)),
-            "linearizable": WithConfirmation(LinearizableReplies(self.judgement)),
-            "judged-keys": EnoughWritesChecked(self.judgement),
+            "kept-writes": WithConfirmation(KeptWrites(self.analyzer)),
+            "linearizable": WithConfirmation(LinearizableReplies(self.analyzer)),
+            "judged-keys": EnoughWritesChecked(self.analyzer),
         }
 
     def keys_of(self, op: Op, /) -> Sequence[str]:

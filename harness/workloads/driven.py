@@ -109,7 +109,7 @@ class Driven(Application):
 
     def claims(self) -> dict[str, Checker]:
         # What an application's claims suspect of connections is known of calls.
-        own: dict[str, Checker] = {"driver": OncePerCall(self.judgement, REPEATABLE)}
+        own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}
         return {**self.claims_of_database(), **own, "callers": CallersBack()}

@@ -85,8 +85,8 @@ class Keyspace:
     the keys that changed; `used`: those that scripts have used without naming them, with
     what they held before; who calls `execute` empties it. `reasons`: by key the last command that
     could not be followed. `lapsed`: how many have expired. `clustered`: a node lists only its own
-    keys. `shared`: there may be keys that no operation has used. `strangers`: so may there be since
-    an operation that could not be followed."""
+    keys. `shared`: there may be keys that no operation has used. `has_unnamed_keys`: so may
+    there be since an operation that could not be followed."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Keyspace:
         self.lapsed = 0
         self.clustered = False
         self.shared = False
-        self.strangers = False
+        self.has_unnamed_keys = False
         self.commands = modelled_commands(version)
         self.fields_expire = version.since((7, 4), (9, 0))
         self._shortest = version.since((7, 2), (7, 2))
@@ -125,7 +125,7 @@ class Keyspace:
         words, seen, called, returned = value
         if f == OTHER:
             self.forget(map(bytes_of, seen or ()), str(words[0]).upper())
-            self.strangers = True
+            self.has_unnamed_keys = True
             return True
         times = called, returned
         if words[0] == WATCH:
@@ -213,13 +213,13 @@ class Keyspace:
 
     def _is_known(self, key: bytes) -> bool:
         """Return whether a key that is not held is surely absent."""
-        return not self.strangers and (not self.shared or key in self.written)
+        return not self.has_unnamed_keys and (not self.shared or key in self.written)
 
     def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
         """Return whether there may be so many keys. `unsure`: those that may exist, or not. Expired
         ones count until the server removes them."""
         values, ends = self.state.values, self.state.expires
-        if seen == len(values) or self.clustered or self.shared or self.strangers:
+        if seen == len(values) or self.clustered or self.shared or self.has_unnamed_keys:
             return True
         least = sum(
             key not in unsure and key not in ends and not (type(value) is Hash and value.ends)
@@ -270,7 +270,7 @@ class Keyspace:
             if not is_error(seen):  # any argument may be a key
                 named = [word for word in command[1:] if word in self.state.values]
                 self.forget({*command[1:2], *named}, str(words[0]).upper())
-                self.strangers = True
+                self.has_unnamed_keys = True
             return True
         if is_error(seen) and seen[0][1] not in _OF_DATA:
             return True

@@ -179,7 +179,7 @@ class ScriptedKeyspace(Keyspace):
     def _give_up(self, keys: Iterable[bytes] | None, reason: str) -> None:
         """Forget the keys that the rest of a script may have written; None stands for all keys."""
         if keys is None:
-            self.unbounded = self.strangers = True
+            self.unbounded = self.has_unnamed_keys = True
             keys = [*self._named, *self.state.values]
         self.note_use(keys)
         self.forget(keys, reason)

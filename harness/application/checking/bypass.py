@@ -1,7 +1,7 @@
-"""Writes that went round the recorder explain what else would be a loss.
+"""Reports writes that bypassed the recorder, which can look like data loss.
 
-Nobody knows which keys they have changed. So what breaks a promise about data is unknown in a run
-in which others wrote, or in which it can't be told whether they did.
+The keys that they changed are not known. So a violation of a guarantee about data becomes unknown
+in a run in which other programs wrote, or may have written.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import OthersSeen
 from harness.history.recorded import Recorded
 
-NAMED = 3  # of commands and connections in the sentence; the evidence has more
+MAX_NAMED = 3  # of commands and connections in the sentence; the evidence has more
 
 
 class OtherPrograms:
@@ -25,8 +25,8 @@ class OtherPrograms:
         why, evidence = "no other program bypassed the recording proxy", {}
         for event in recorded.events.of(OthersSeen):
             evidence = to_builtins(event.what)
-            if doubt := _doubt(event.what):
-                return Verdict(valid=UNKNOWN, judged=False, why=doubt, evidence=evidence)
+            if reason := _unrecorded_writes(event.what):
+                return Verdict(valid=UNKNOWN, judged=False, why=reason, evidence=evidence)
             if event.what.readers:
                 why = (
                     "other programs bypassed the recording proxy, but did not write: "
@@ -38,19 +38,23 @@ class OtherPrograms:
 def explained(
     claims: Mapping[str, Verdict], about_data: Collection[str], recorded: Recorded
 ) -> dict[str, Verdict]:
-    """Return the verdicts of the claims with those that writes of others may explain as unknown.
-    `about_data`: the claims that such a write may seem to break."""
-    doubts = [doubt for event in recorded.events.of(OthersSeen) if (doubt := _doubt(event.what))]
-    if not doubts:
+    """Return the verdicts, with the violations that unrecorded writes may explain made unknown.
+    `about_data`: the checks that such a write can appear to violate."""
+    reasons = [
+        reason
+        for event in recorded.events.of(OthersSeen)
+        if (reason := _unrecorded_writes(event.what))
+    ]
+    if not reasons:
         return dict(claims)
-    return doubted(claims, about_data, doubts[0])
+    return doubted(claims, about_data, reasons[0])
 
 
-def _doubt(seen: OthersSeen) -> str:
-    """Return in words what others wrote, or may have written; nothing if they did not."""
-    for node, its in seen.written.items():
-        most = sorted(its, key=lambda name: -its[name])
-        what = _some([f"{'up to ' * (n in seen.of_scripts)}{its[n]} {n.upper()}" for n in most])
+def _unrecorded_writes(seen: OthersSeen) -> str:
+    """Describe what other programs wrote or may have written; empty if they wrote nothing."""
+    for node, counts in seen.written.items():
+        most = sorted(counts, key=lambda name: -counts[name])
+        what = _some([f"{'up to ' * (n in seen.of_scripts)}{counts[n]} {n.upper()}" for n in most])
         who = f" from {_some(seen.writers)}" if seen.writers else ""
         return f"programs that bypassed the recording proxy also wrote to {node}: {what}{who}"
     return (
@@ -62,4 +66,6 @@ def _doubt(seen: OthersSeen) -> str:
 
 
 def _some(texts: list[str]) -> str:
-    return ", ".join(texts[:NAMED]) + (f" and {len(texts) - NAMED} more" if texts[NAMED:] else "")
+    return ", ".join(texts[:MAX_NAMED]) + (
+        f" and {len(texts) - MAX_NAMED} more" if texts[MAX_NAMED:] else ""
+    )

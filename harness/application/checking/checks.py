@@ -16,17 +16,17 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.application.checking.blocking import settle
+from harness.application.checking.blocking import narrow_blocking
 from harness.application.checking.confirmed import without_model_defects
 from harness.application.checking.effects import Lost
 from harness.application.checking.expectations import Expectation, expectations
 from harness.application.checking.failovers import Failovers
 from harness.application.checking.formatting import (
-    answer,
     command_name,
     connection,
+    describe_command,
+    describe_reply,
     key_text,
-    told,
 )
 from harness.application.checking.loss_summary import (
     described,
@@ -66,7 +66,7 @@ MAX_GROUPS_IN_HEADLINE: Final = 2
 MAX_KEYS_IN_COUNTEREXAMPLE: Final = 100
 
 
-class Judged(msgspec.Struct):
+class Analysis(msgspec.Struct):
     """The result of checking a history.
 
     Attributes:
@@ -90,28 +90,28 @@ class Judged(msgspec.Struct):
         return self.coverage.written_keys + self.verified.keys
 
 
-class Judgement:
+class Analyzer:
     """Analyzes each history once, for several checks."""
 
     def __init__(self, model: ServerModel) -> None:
         self._model = model
-        self._of: tuple[Recorded, Judged] | None = None
+        self._of: tuple[Recorded, Analysis] | None = None
 
-    def of(self, recorded: Recorded) -> Judged:
+    def of(self, recorded: Recorded) -> Analysis:
         if self._of is None or self._of[0] is not recorded:
-            self._of = recorded, self._judged(recorded)
+            self._of = recorded, self._analyze(recorded)
         return self._of[1]
 
     def describe(self, pair: Pair) -> str:
         """Return the command of an operation in short, with the writes that its scripts made."""
-        return told(pair, self._writes_of)
+        return describe_command(pair, self._writes_of)
 
     def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
         trace = self._model.trace_of(call) or ()
         uses = (self._model.use_of([str(word).encode() for word in each[:2]]) for each in trace)
         return [each for each, use in zip(trace, uses, strict=True) if use is None or use[0]]
 
-    def _judged(self, recorded: Recorded) -> Judged:
+    def _analyze(self, recorded: Recorded) -> Analysis:
         model = self._model
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
         seen = [event.what for event in recorded.events.of(TrafficSeen)]
@@ -127,31 +127,31 @@ class Judgement:
         search = Search(model)
         coverage = WriteCoverage(model, risk_windows(recorded, {"read"}))
         streamed = verified or Verified()
-        judged = Judged(search.found, coverage, streamed, streamed.commands, streamed.observed)
+        analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
         for operations, unknown in _prepared(recorded, model, seen):
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
             search.found.wrong += replay.miscounts
             if not foreign:  # existing servers may have replicas that the run does not know
                 search.found.wrong += _impossible_waits(recorded, operations)
-            if replay.doubts or replay.bound:
+            if replay.unexplained or replay.bound:
                 self._search(search, operations, replay, unknown, failovers)
             if search.found.lost:
                 replay.ignore_scripts_after_loss(operations)
             coverage.add(operations, replay)
-            self._explain(judged, operations, unknown)
-            judged.operations += len(operations)
-            judged.observed = judged.observed or _observed(operations, model)
-        return judged
+            self._explain(analysis, operations, unknown)
+            analysis.operations += len(operations)
+            analysis.observed = analysis.observed or _observed(operations, model)
+        return analysis
 
-    def _explain(self, judged: Judged, operations: list[Done], unknown: set[bytes]) -> None:
+    def _explain(self, analysis: Analysis, operations: list[Done], unknown: set[bytes]) -> None:
         """Find the expected replies for the violations in a database that a verdict describes."""
-        found = judged.found
+        found = analysis.found
         if wrong := [*found.wrong[:TOLD_MAX], *found.stale[:TOLD_MAX]]:
             calls = {op.call for op in operations}
             if here := [op for op in wrong if op.call in calls]:
                 lost = {each.write.call for each in found.lost}
-                judged.expected |= expectations(self._model, operations, unknown, here, lost)
+                analysis.expected |= expectations(self._model, operations, unknown, here, lost)
 
     def _search(
         self,
@@ -162,10 +162,12 @@ class Judgement:
         failovers: Failovers,
     ) -> None:
         """Decide the replies that a replay could not explain."""
-        some = sorted([*operations, *replay.asked], key=lambda op: op.call)
-        doubts, known = replay.doubts, search.found.count
-        if doubts and not self._explained_by_failovers(search, some, doubts, unknown, failovers):
-            search.check(some, doubts, unknown)
+        some = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
+        unexplained, known = replay.unexplained, search.found.count
+        if unexplained and not self._explained_by_failovers(
+            search, some, unexplained, unknown, failovers
+        ):
+            search.check(some, unexplained, unknown)
         if replay.bound and search.found.count == known:
             search.check(some, replay.bound, unknown)
 
@@ -173,7 +175,7 @@ class Judgement:
         self,
         search: Search,
         operations: list[Done],
-        doubts: list[Done],
+        unexplained: list[Done],
         unknown: Collection[bytes],
         failovers: Failovers,
     ) -> bool:
@@ -182,15 +184,15 @@ class Judgement:
             return False
         explained = failovers.explain(operations, unknown)
         if not explained.lost and not explained.stale:
-            return not explained.doubts and len(explained.left) == len(operations)
+            return not explained.unexplained and len(explained.left) == len(operations)
         found = search.found
-        proven = search.refutes(operations, doubts, unknown)
+        proven = search.refutes(operations, unexplained, unknown)
         if proven:
             found.lost += explained.lost
             found.stale += explained.stale
-            search.check_after_losses(explained.left, explained.doubts, unknown)
+            search.check_after_losses(explained.left, explained.unexplained, unknown)
         elif proven is None:
-            found.undecided.append(frozenset(key for op in doubts for key in op.keys))
+            found.undecided.append(frozenset(key for op in unexplained for key in op.keys))
         return proven is not False
 
 
@@ -200,7 +202,7 @@ def _prepared(
     """Return the operations of each database, and the keys that had unknown values before them."""
     databases, unknown = by_database(recorded.primary_pairs, model), {}
     for database, operations in databases.items():
-        settle(operations, model)
+        narrow_blocking(operations, model)
         operations[:] = without_model_defects(operations, recorded)
         keys = {key for op in operations for key in op.keys}
         unknown[database] = _unknown_before(keys, database, seen)
@@ -244,22 +246,22 @@ def _observed(operations: list[Done], model: ServerModel) -> bool:
 class KeptWrites:
     """Checks that no write is lost whose acknowledgement the application received."""
 
-    def __init__(self, judgement: Judgement) -> None:
-        self._judgement = judgement
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._judgement.of(recorded)
-        all_lost = _merged(judged.found.lost)
+        analysis = self._analyzer.of(recorded)
+        all_lost = _merged(analysis.found.lost)
         lost = [each for each in all_lost if not _is_undelivered(each)]
         undelivered = len(all_lost) - len(lost)
         evidence: dict[str, Any] = {
-            "written_keys": judged.written_keys, "lost_unheard": undelivered,
+            "written_keys": analysis.written_keys, "lost_unheard": undelivered,
         }  # fmt: skip
         if lost:
             return self._invalid(recorded, lost, evidence)
-        if (why_unknown := _why_unknown(judged)) is not None:
+        if (why_unknown := _why_unknown(analysis)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        keys = counted(judged.written_keys, "written key")
+        keys = counted(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
         if undelivered:
             why += (
@@ -270,7 +272,7 @@ class KeptWrites:
 
     def _invalid(self, recorded: Recorded, lost: list[Lost], evidence: dict[str, Any]) -> Verdict:
         findings, promotions = Findings(recorded), Promotions(recorded)
-        describe = self._judgement.describe
+        describe = self._analyzer.describe
         effects = described(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         for each in sorted(lost, key=longevity, reverse=True):
             write, shown = each.write.pair, each.shown.pair
@@ -295,30 +297,30 @@ class KeptWrites:
 class LinearizableReplies:
     """Checks that one order of the commands, without the lost writes, explains all replies."""
 
-    def __init__(self, judgement: Judgement) -> None:
-        self._judgement = judgement
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged, describe = self._judgement.of(recorded), self._judgement.describe
+        analysis, describe = self._analyzer.of(recorded), self._analyzer.describe
         findings = Findings(recorded)
-        for kind, wrong in ((WRONG, judged.found.wrong), (STALE, judged.found.stale)):
+        for kind, wrong in ((WRONG, analysis.found.wrong), (STALE, analysis.found.stale)):
             for op in wrong:
-                pair, expected = op.pair, judged.expected.get(op)
+                pair, expected = op.pair, analysis.expected.get(op)
                 rows = [(pair, _with_reply(pair, describe, recorded))]
                 if expected is not None and expected.last_write is not None:
                     rows.insert(0, (write := expected.last_write.pair, describe(write)))
                 findings.report(
                     kind, rows, wrong=pair, command=describe(pair), connection=connection(pair),
-                    reply=answer(pair), expected=expected and expected.reply,
+                    reply=describe_reply(pair), expected=expected and expected.reply,
                     reason=expected and expected.reason(describe), keys=_named_keys(op.keys),
                 )  # fmt: skip
-        lost = len(_merged(judged.found.lost))
-        evidence: dict[str, Any] = {"operations": judged.operations, "lost": lost}
+        lost = len(_merged(analysis.found.lost))
+        evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
         if findings:
             return findings.verdict(evidence)
-        if (why_unknown := _why_unknown(judged)) is not None:
+        if (why_unknown := _why_unknown(analysis)) is not None:
             return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
-        why = f"the replies to {counted(judged.operations, 'command')} are linearizable"
+        why = f"the replies to {counted(analysis.operations, 'command')} are linearizable"
         if lost:
             why += f", apart from {counted(lost, 'lost write')}"
         sent = keyless_commands(recorded)
@@ -333,7 +335,7 @@ class LinearizableReplies:
 
 def _with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
     is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
-    return f"{'the final read ' * is_final}{describe(pair)} returned {answer(pair)}"
+    return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
 
 
 def _named_keys(keys: Iterable[bytes]) -> list[str]:
@@ -375,19 +377,19 @@ def _merged(lost: Iterable[Lost]) -> list[Lost]:
     return [found[call] for call in sorted(found)]
 
 
-def _why_unknown(judged: Judged) -> str | None:
+def _why_unknown(analysis: Analysis) -> str | None:
     """Return why a history without a violation is not known to be correct; None if it is."""
-    if undecided := judged.found.undecided:
+    if undecided := analysis.found.undecided:
         why = (
             "the check is incomplete, so more writes may be lost than it reports"
-            if judged.found.lost
+            if analysis.found.lost
             else "too many commands were in flight at once"
         )
         return (
             f"the search could not decide {counted(len(undecided), 'group')} of related keys, "
             f"including the key {key_text(min(map(min, undecided)))}: {why}"
         )
-    if not judged.observed:
+    if not analysis.observed:
         return (
             "no command read back data that the application had written, so there was nothing to "
             "check"

@@ -6,7 +6,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from harness.application.checking.formatting import answer, told
+from harness.application.checking.formatting import describe_command, describe_reply
 from harness.application.checking.operations import Done
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.confirmation_events import Replayed
@@ -56,8 +56,9 @@ class WithConfirmation:
         first = recorded.by_index[defects[0]]
         why = (
             f"the harness's model of the server is wrong about "
-            f"{counted(len(defects), 'reply', 'replies')}: {told(first)} returned {answer(first)}, "
-            "which the model rejects, but a fault-free server of the same binary returns it too"
+            f"{counted(len(defects), 'reply', 'replies')}: {describe_command(first)} returned "
+            f"{describe_reply(first)}, which the model rejects, but a fault-free server of the "
+            "same binary returns it too"
         )
         return replace(verdict, valid=UNKNOWN, why=why)
 

@@ -1,8 +1,8 @@
-"""How an application's connections got over faults, and what its driver may have sent twice.
+"""Measures how an application's connections recovered from faults, and which writes were retried.
 
-Both are measured: a driver that waits for long, or repeats what it got no answer to, is not the
-database's fault. A retry is only a suspicion, because an application may send the same write again
-on purpose.
+Neither affects the verdict: a driver that waits too long, or repeats an unanswered write, is not
+the database's fault. A retry is only a suspicion, because an application may send the same write
+again on purpose.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.application.checking.formatting import connection, connection_of, told
+from harness.application.checking.formatting import connection, connection_of, describe_command
 from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
@@ -29,9 +29,12 @@ AGAIN: Final = TYPES["write-perhaps-resent"]
 
 
 class Interruption(msgspec.Struct, kw_only=True):
-    """A time in which a connection could not write. `until_s`: of the first success after it; None
-    if there was none, so that the connection never came back. `waited_s`: how long it was, or how
-    long that connection still waited for answers."""
+    """A period in which a connection could not write.
+
+    Attributes:
+        until_s: The time of the next successful write; None if the connection never recovered.
+        waited_s: The length of the period, or how long the connection kept waiting for replies.
+    """
 
     connection: int
     from_s: float
@@ -67,28 +70,28 @@ def _interruption(began: Pair, last: int, until: int | None) -> Interruption:
     )
 
 
-def _answers(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
-    """Yield when writes were sent that were answered, in seconds."""
-    for its in writes.values():
-        yield from (p.invoke.time / 1e9 for p in its if p.type == "ok")
+def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
+    """Yield the invocation time of each successful write, in seconds."""
+    for pairs in writes.values():
+        yield from (p.invoke.time / 1e9 for p in pairs if p.type == "ok")
 
 
-def _is_late(never: Interruption, answered: Sequence[float]) -> bool:
-    """Return whether a connection still waited when others were answered for a while."""
+def _is_hung(never: Interruption, answered: Sequence[float]) -> bool:
+    """Return whether a connection kept waiting long after others received replies again."""
     first = bisect_left(answered, never.from_s + SLOW_NS / 1e9)
     return first < len(answered) and answered[first] + SLOW_NS / 1e9 < never.from_s + never.waited_s
 
 
 class Interrupted:
-    """Measures how long each connection could not write, and what became of those that never could
-    again: a driver that gives one up and opens another is right, and one that waits is not."""
+    """Measures how long each connection could not write, and which connections never
+    recovered. A driver should replace such a connection instead of waiting on it."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         writes: dict[int, list[Pair]] = {}
         for p in recorded.pairs:
             if p.invoke.f != "read":
                 writes.setdefault(connection_of(p), []).append(p)
-        found = [each for its in writes.values() for each in interruptions(its)]
+        found = [each for pairs in writes.values() for each in interruptions(pairs)]
         found.sort(key=lambda each: -each.waited_s)
         back = [each for each in found if each.until_s is not None]
         never = [each for each in found if each.until_s is None]
@@ -102,8 +105,8 @@ class Interrupted:
                 f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
                 f"{longest.from_s:.3f} s)"
             )
-        answered = sorted(_answers(writes))
-        hung = [each for each in never if _is_late(each, answered)]
+        answered = sorted(_success_times(writes))
+        hung = [each for each in never if _is_hung(each, answered)]
         if hung:
             parts.append(
                 f"{counted(len(hung), 'connection')} hung while others received replies "
@@ -178,9 +181,10 @@ class SentAgain:
         writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
         for first, again in retries(writes):
+            rows = [(pair, describe_command(pair)) for pair in (first, again)]
             findings.report(
-                AGAIN, [(first, told(first)), (again, told(again))], first=first, wrong=again,
-                command=told(first), connection=connection(first),
+                AGAIN, rows, first=first, wrong=again,
+                command=describe_command(first), connection=connection(first),
                 other_connection=connection(again),
             )  # fmt: skip
         if findings:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.application.checking.checks import KEYLESS_READS, Judgement, keyless_commands
+from harness.application.checking.checks import KEYLESS_READS, Analyzer, keyless_commands
 from harness.application.checking.write_coverage import UncheckedWrites, WriteCoverage
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
@@ -24,14 +24,14 @@ class EnoughWritesChecked:
     """Checks that a lost write would have been noticed: every acknowledged write that a fault put
     at risk, and most other writes, must have been checked or overwritten."""
 
-    def __init__(self, judgement: Judgement) -> None:
-        self._judgement = judgement
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._judgement.of(recorded)
-        coverage, unchecked = judged.coverage, judged.coverage.unchecked()
+        analysis = self._analyzer.of(recorded)
+        coverage, unchecked = analysis.coverage, analysis.coverage.unchecked()
         at_risk = [each for each in unchecked if each.at_risk]
-        total, missed = coverage.writes + judged.verified.writes, _writes(unchecked)
+        total, missed = coverage.writes + analysis.verified.writes, _writes(unchecked)
         not_checked = [*_not_checked(recorded, coverage)]
         evidence: dict[str, Any] = {
             "acknowledged_writes": total,
@@ -40,7 +40,7 @@ class EnoughWritesChecked:
             "unchecked_at_risk": _writes(at_risk),
             "unchecked": msgspec.to_builtins(unchecked),
             "not_checked": not_checked,
-            "written_keys": judged.written_keys,
+            "written_keys": analysis.written_keys,
             "unjudged": coverage.unchecked_keys,
         }
         all_writes = counted(total, "acknowledged write")

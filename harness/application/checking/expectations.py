@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Sequence
 from typing import Any, NamedTuple
 
-from harness.application.checking.execution import executed
+from harness.application.checking.execution import Savepoint, executed
 from harness.application.checking.formatting import command_text, key_text, reply_text
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
@@ -75,7 +75,7 @@ class _Expecting(Replay):
             if wrong.call == op.call and wrong.keys & op.keys and (reply := self._expected(op)):
                 writes = [self._last_write[key] for key in wrong.keys if key in self._last_write]
                 last = max(writes, key=lambda write: write.ret, default=None)
-                self.found[wrong] = Expectation(reply, last, len(self._now.under_way(op)))
+                self.found[wrong] = Expectation(reply, last, len(self._state.concurrent_writes(op)))
         super()._answered(op)
 
     def _replayed(self, op: Done) -> None:
@@ -84,17 +84,15 @@ class _Expecting(Replay):
 
     def _expected(self, op: Done) -> str | None:
         """Execute an operation and undo it. Return the model's reply, if it differs."""
-        keyspace, (words, reply) = self._now.keyspace, op.value[:2]
-        before = {key: keyspace.copy(key) for key in op.keys}
-        watches, broken = dict(keyspace.watches), set(keyspace.broken)
+        keyspace, (words, reply) = self._state.keyspace, op.value[:2]
+        savepoint = Savepoint(keyspace, op.keys)
         keyspace.expected = None
         correct = executed(keyspace, op)
         compared: Any = keyspace.expected
-        keyspace.put_back({**keyspace.used, **before})
-        keyspace.watches, keyspace.broken = watches, broken
+        savepoint.undo_last()
         if correct:
             return None
-        if op.f == "exec" and broken.intersection(words[1]):
+        if op.f == "exec" and savepoint.broken.intersection(words[1]):
             return "nil (a watched key had changed)"
         if words[0] != op.pair.value[1][0][0]:  # what a listing says about one key
             return f"a reply {'without' if reply else 'with'} {key_text(min(op.keys))}"

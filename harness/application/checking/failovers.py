@@ -15,12 +15,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from harness.application.checking.effects import KeyLoss, Lost, effective, overwrites, visible
-from harness.application.checking.execution import Span, changes, executed, tried
+from harness.application.checking.execution import Savepoint, Span, executed, may_change, tried
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
@@ -80,13 +80,13 @@ class Explained(msgspec.Struct):
         lost: The lost acknowledged writes.
         stale: The stale reads that a replaced primary served.
         left: The operations that no failover undid.
-        doubts: Those of them whose replies remain unexplained.
+        unexplained: Those of them whose replies remain unexplained.
     """
 
     lost: list[Lost] = []
     stale: list[Done] = []
     left: list[Done] = []
-    doubts: list[Done] = []
+    unexplained: list[Done] = []
 
 
 class _Trial(Replay):
@@ -97,35 +97,31 @@ class _Trial(Replay):
         self, model: ServerModel, keyspace: Keyspace, former: Container[int], *, searches: bool
     ) -> None:
         """`former`: the calls of the operations that only old primaries can have executed."""
-        super().__init__(model, keyspace, searches=searches, may_come=self._may_come, apart=True)
+        super().__init__(
+            model, keyspace, searches=searches, may_execute=self._may_execute, independent_keys=True
+        )
         self._former = former
         self._touched: set[bytes] = set()  # by the current primary
-        self._order: list[Done] = []
-        self._kept: dict[bytes, Any] = {}
-        self._watched = dict(keyspace.watches), set(keyspace.broken)
+        self._executed = Span(keyspace)
 
     def _answered(self, op: Done) -> None:
         super()._answered(op)
         if not op.is_read:
             self._touched |= op.keys
 
-    def _may_come(self, op: Done) -> bool:
+    def _may_execute(self, op: Done) -> bool:
         """An old primary's write can only precede the current primary's writes to its keys."""
         return op.call not in self._former or self._touched.isdisjoint(op.keys)
 
     def _left(self, spans: Sequence[Span]) -> None:
         for span in spans:
-            self._order += span.done
-            for key, value in span.kept.items():
-                self._kept.setdefault(key, value)
+            self._executed.add(span)
 
     def roll_back(self) -> list[Done]:
         """Restore the keyspace, and return the executed operations in order."""
-        self._left(self._now.spans)
-        keyspace = self._now.keyspace
-        keyspace.put_back(self._kept)
-        keyspace.watches, keyspace.broken = self._watched
-        return self._order
+        self._left(self._state.spans)
+        self._executed.restore()
+        return self._executed.done
 
 
 class _Log:
@@ -134,28 +130,27 @@ class _Log:
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace = keyspace
         self.done: list[Done] = []
-        self._before: list[tuple[dict[bytes, Any], dict[str, frozenset[bytes]], set[str]]] = []
+        self._savepoints: list[Savepoint] = []
 
     def execute(self, op: Done) -> bool:
         """Execute an operation; return whether its reply is correct. If not, its keys become
         unknown."""
         keyspace = self.keyspace
-        watches, broken = dict(keyspace.watches), set(keyspace.broken)
         near = keyspace.near(op.keys, *op.value[2:])
-        changed = keyspace.keys if op.whole else op.keys if changes(keyspace, op) else ()
-        before = {key: keyspace.copy(key) for key in changed}
+        changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
+        savepoint = Savepoint(keyspace, changed)
         keyspace.written.clear()
         correct = (tried if near else executed)(keyspace, op)
         if not correct:
-            before = before or {key: keyspace.copy(key) for key in op.keys}
+            savepoint.save(op.keys)
             keyspace.forget(op.keys)
         self.done.append(op)
-        self._before.append(({**keyspace.used, **before}, watches, broken))
+        savepoint.save_unnamed()
+        self._savepoints.append(savepoint)
         return correct
 
     def undo(self) -> Done:
-        before, self.keyspace.watches, self.keyspace.broken = self._before.pop()
-        self.keyspace.put_back(before)
+        self._savepoints.pop().restore()
         return self.done.pop()
 
     def redo(self, undone: Sequence[Done]) -> None:
@@ -188,7 +183,7 @@ class Failovers:
                 shard.add_term(term)
             found.lost += shard.lost
             found.stale += shard.stale
-            found.doubts += shard.doubts
+            found.unexplained += shard.unexplained
             gone.update(map(id, shard.gone))
         found.left = [op for op in operations if id(op) not in gone]
         return found
@@ -200,7 +195,7 @@ class _Shard:
     def __init__(self, model: ServerModel, log: _Log, faults: Sequence[int]) -> None:
         self.lost: list[Lost] = []
         self.stale: list[Done] = []
-        self.doubts: list[Done] = []
+        self.unexplained: list[Done] = []
         self.gone: list[Done] = []
         self._model = model
         self._log = log
@@ -227,18 +222,18 @@ class _Shard:
             some = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
             trial.run(some)
             order = _in_real_time(trial.roll_back())
-            if not trial.doubts:
+            if not trial.unexplained:
                 break
-            more = [*some, *trial.asked]
+            more = [*some, *trial.listing_reads]
             rolled_back = (
-                self._rolled_back(more, trial.doubts, whole=True)
-                or self._rolled_back(more, trial.doubts, whole=False)
+                self._rolled_back(more, trial.unexplained, whole=True)
+                or self._rolled_back(more, trial.unexplained, whole=False)
                 or self._lost_all(more)
             )
             if searches and not rolled_back:
                 break
             searches = not rolled_back
-        self.doubts += trial.doubts
+        self.unexplained += trial.unexplained
         self._terms.append((len(self._log.done), term.until))
         self._apply_and_report(self.gone[before:], order)
         touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
@@ -257,7 +252,9 @@ class _Shard:
         done = set(map(id, self._log.done))
         return [op for op in self._open if id(op) not in done]
 
-    def _rolled_back(self, some: Sequence[Done], doubts: Sequence[Done], *, whole: bool) -> bool:
+    def _rolled_back(
+        self, some: Sequence[Done], unexplained: Sequence[Done], *, whole: bool
+    ) -> bool:
         """Roll back the operations that contradict some replies; return whether the log changed.
 
         The last term is tried first. An earlier failover may have lost writes that nobody has read
@@ -265,31 +262,31 @@ class _Shard:
 
         Args:
             some: The operations of the new primary.
-            doubts: Those whose replies are unexplained.
+            unexplained: Those whose replies are unexplained.
             whole: All its operations must follow, not only those up to the unexplained reply. That
                 is impossible if two failovers have lost writes to the same keys.
         """
         log, before, reordered = self._log, len(self.gone), self._reordered
         groups = _groups(some)
         first: dict[int, Done] = {}  # by group of keys; its cut may explain the others
-        for op in doubts:
+        for op in unexplained:
             if op.keys and (whole, op.call) not in self._unexplainable:
                 first.setdefault(id(groups[next(iter(op.keys))]), op)
-        doubts = list(first.values())
+        unexplained = list(first.values())
         kept: list[tuple[int, list[Done]]] = []  # the terms of later primaries
-        while doubts and self._terms:
+        while unexplained and self._terms:
             groups = _groups([*chain.from_iterable(members for _, members in kept), *some])
             (start, until), left = self._terms.pop(), []
             starts = self._starts(start, until)
             known = len(self.gone)
             cut: dict[int, bool] = {}  # by group; later terms may have joined groups
-            for doubt in doubts:
-                keys, members = groups[next(iter(doubt.keys))]
+            for suspect in unexplained:
+                keys, members = groups[next(iter(suspect.keys))]
                 if id(members) in cut:
-                    left += [] if cut[id(members)] else [doubt]
+                    left += [] if cut[id(members)] else [suspect]
                     continue
                 group = id(members)
-                end = OPEN - 1 if whole else doubt.ret
+                end = OPEN - 1 if whole else suspect.ret
                 members = [op for op in members if op.call < end]
                 undone = len(self.gone)
                 cut[group] = (
@@ -298,17 +295,17 @@ class _Shard:
                     or (whole and self._cut_with_search(self._starts(start, until), keys, members))
                 )
                 if not cut[group]:
-                    left.append(doubt)
+                    left.append(suspect)
                 if len(self.gone) != undone:
                     starts = self._starts(start, until)
-            doubts = left
+            unexplained = left
             members = [log.undo() for _ in range(len(log.done) - start)]
             kept.insert(0, (until, members[::-1]))
         for until, members in kept:
             self._terms.append((len(log.done), until))
             for op in members:
                 log.execute(op)
-        self._unexplainable.update((whole, op.call) for op in doubts)
+        self._unexplainable.update((whole, op.call) for op in unexplained)
         return len(self.gone) > before or self._reordered > reordered
 
     def _lost_all(self, some: Sequence[Done]) -> bool:
@@ -430,12 +427,12 @@ class _Shard:
         trial.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
         order = trial.roll_back()
         self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
-        self._reordered += not trial.doubts
+        self._reordered += not trial.unexplained
         for op in (
-            window if trial.doubts else _in_real_time([op for op in order if op in in_window])
+            window if trial.unexplained else _in_real_time([op for op in order if op in in_window])
         ):
             log.execute(op)
-        return not trial.doubts
+        return not trial.unexplained
 
     def _advance_cut(
         self, known: int, keys: set[bytes], members: Sequence[Done], until: int
@@ -473,7 +470,7 @@ class _Shard:
         order = trial.roll_back()
         scripts = sum(op.f == "script" for op in order)
         self._executed += len(order) + SCRIPT_COST * scripts
-        return not trial.doubts
+        return not trial.unexplained
 
     # --- reporting
 
@@ -602,7 +599,7 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     times: dict[str, list[int]] = {}
     for op in operations:
         if op.known:
-            times.setdefault(_node(op), []).append(_time(op))
+            times.setdefault(op.node, []).append(_time(op))
     for members in times.values():
         members.sort()
     named = {node for _, _, node in changes}
@@ -621,7 +618,7 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
         last[its_shard] = number
         begins.setdefault(node, []).append((begin, number))
     for op in operations:
-        its_begins = begins.get(_node(op), [(-1, 0)])
+        its_begins = begins.get(op.node, [(-1, 0)])
         at = bisect_right(its_begins, (_time(op), len(changes))) - 1
         terms[its_begins[max(0, at)][1]].operations.append(op)
     return [
@@ -637,10 +634,6 @@ def _begin(times: Sequence[int], after: int, until: int) -> int:
     end = until + SEEN_LATE_NS
     some = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
     return max(pairwise(some), key=lambda pair: pair[1] - pair[0])[1]
-
-
-def _node(op: Done) -> str:
-    return (op.pair.done.node if op.pair.done is not None else None) or ""
 
 
 def _time(op: Done) -> int:

@@ -44,7 +44,7 @@ def is_error(reply: Any) -> bool:
     return False
 
 
-def told(pair: Pair, writes_of: WritesOf = lambda words: ()) -> str:
+def describe_command(pair: Pair, writes_of: WritesOf = lambda words: ()) -> str:
     """Return the command of an operation, see `command_text`."""
     return command_text(pair.value[1][0], writes_of)
 
@@ -70,7 +70,7 @@ def command_text(words: Words, writes_of: WritesOf = lambda words: ()) -> str:
     return f"{script} on {_cut(_value(words[3]), MAX_ARGUMENT_CHARS)}" if has_keys else script
 
 
-def answer(pair: Pair) -> str:
+def describe_reply(pair: Pair) -> str:
     """Return the reply of an operation, see `reply_text`."""
     return reply_text(pair.value[1][1])
 

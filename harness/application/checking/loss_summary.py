@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from harness.application.checking.effects import Effect, Lost
-from harness.application.checking.formatting import key_text, told
+from harness.application.checking.formatting import describe_command, key_text
 from harness.checkers.claims.promotions import Promotions, promoted
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -141,7 +141,7 @@ def alike(key: str) -> str:
 
 
 def terms(
-    recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = told
+    recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
 ) -> list[Term]:
     """Return lost writes, each given once, by term. `describe`: formats a command."""
     promotions = Promotions(recorded)
@@ -177,7 +177,9 @@ def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple
     return promotions.instead(node, sent) or promotions.after(node, sent, shown)
 
 
-def key_groups(lost: Iterable[Lost], describe: Callable[[Pair], str] = told) -> list[Alike]:
+def key_groups(
+    lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
+) -> list[Alike]:
     """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
     of a similar lifetime the largest group."""
     groups: dict[tuple[str, Effect | None], Alike] = {}

@@ -15,8 +15,8 @@ class Keyspace(Protocol):
     of which one has. `unknown`: the keys that may hold anything; `reasons`: by key the last command
     that could not be followed. `written`: the keys that have changed; `used`: those that scripts
     have used without naming them, with what they held before; who calls `execute` empties it.
-    `strangers`: whether there may be keys that no operation has named. `unbounded`: whether a
-    script may have written any key.
+    `has_unnamed_keys`: whether there may be keys that no operation has named. `unbounded`: whether
+    a script may have written any key.
     """
 
     watches: dict[str, frozenset[bytes]]
@@ -25,7 +25,7 @@ class Keyspace(Protocol):
     reasons: dict[bytes, str]
     written: set[bytes]
     used: dict[bytes, Any]
-    strangers: bool
+    has_unnamed_keys: bool
     unbounded: bool
     skipped: set[str]  # the commands of which some reply was not compared
     rewritten: dict[bytes, set[Any]]  # by key: the ids of uninterpreted calls that replaced it

@@ -1,4 +1,4 @@
-"""The recorded operations of an application, as its claims look at them."""
+"""The recorded operations of an application, in the form that its checks use."""
 
 from __future__ import annotations
 
@@ -14,16 +14,24 @@ from harness.history.application_events import VERIFIED
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import NO_REPLY, Pair
 
-NOBODY: Final = -1
+NO_CONNECTION: Final = -1
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
-_CALLS: Final = "EVAL", "FCALL"  # how the names of commands that run scripts begin
+_CALLS: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
 
 
 class Done(msgspec.Struct, eq=False, gc=False):
-    """An operation that was executed, or may have been. `value`: [words, reply, called, returned]
-    as a tuple; `known`: whether it was answered; `call`, `ret`: positions in the history, OPEN for
-    one of unknown outcome. `keys`: those that it uses; `whole`: it uses all. `pair`: as it was
-    recorded. `connection`: NOBODY for what took more than one moment."""
+    """An operation that was executed, or may have been.
+
+    Attributes:
+        value: The command, its reply, and the Unix times in ms of the request and the reply.
+        known: Whether a reply arrived.
+        call: The position of the request in the history.
+        ret: The position of the reply; OPEN without a reply.
+        keys: The keys that it uses.
+        whole: Whether it is a flush, which uses all keys.
+        pair: The operation as it was recorded.
+        connection: NO_CONNECTION for a SCAN iteration, which other commands may interrupt.
+    """
 
     f: str
     value: Any
@@ -40,15 +48,20 @@ class Done(msgspec.Struct, eq=False, gc=False):
         return self.f == "read" and self.value[0][0] != "WATCH"
 
     @property
+    def node(self) -> str:
+        """The node that received it; empty if that is not known."""
+        return (self.pair.done.node if self.pair.done is not None else None) or ""
+
+    @property
     def is_scripted(self) -> bool:
-        """Whether it may use keys that it does not name, which its execution tells."""
+        """Whether it runs a script, which may use keys that it does not name."""
         if self.f == "exec":
             return any(str(words[0]).startswith(_CALLS) for words in self.value[0][2])
         return self.f == "script"
 
     @property
-    def ended(self) -> bool:
-        """Whether the connection ended before the reply, and so all that it had sent later."""
+    def disconnected(self) -> bool:
+        """Whether the connection closed before the reply, so later commands got none either."""
         done = self.pair.done
         return not self.known and (done is None or done.error == NO_REPLY)
 
@@ -57,9 +70,9 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
     """Return the operations on each database, in order of invocation."""
     found: dict[str, list[Done]] = {}
     watched: dict[str, frozenset[bytes]] = {}
-    swept: set[tuple[str, Any]] = set()  # with their numbers
+    flushes: set[tuple[str, Any]] = set()  # by database and numbered command
     frozen = _Frozen()
-    keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # which take more memory than their keys
+    keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:
         known = p.type == "ok"
         if p.type == "fail" or (p.invoke.f == "read" and not known):
@@ -68,25 +81,24 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[D
             continue
         group, value = p.value
         database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
-        made = _done(p, (freeze(value[0]), frozen.of(value[1]), *value[2:]), known, model)
-        made.keys = keys.setdefault(made.keys, made.keys)
-        words = made.value[0]
+        op = _done(p, (freeze(value[0]), frozen.of(value[1]), *value[2:]), known, model)
+        op.keys = keys.setdefault(op.keys, op.keys)
+        words = op.value[0]
         if words[0] == "WATCH":
-            watched[words[1]] = made.keys
+            watched[words[1]] = op.keys
         elif words[0] == "EXEC":
-            made.keys = made.keys.union(*(watched.get(number, ()) for number in words[1]))
-        elif made.whole:  # there is one for each group of keys
+            op.keys = op.keys.union(*(watched.get(number, ()) for number in words[1]))
+        elif op.whole:  # a flush is recorded once for each group of keys
             same = database, words
-            if same in swept:
+            if same in flushes:
                 continue
-            swept.add(same)
-        found.setdefault(database, []).append(made)
+            flushes.add(same)
+        found.setdefault(database, []).append(op)
     return found
 
 
 class _Frozen:
-    """Replies as hashable values. Those that are one object, as equal ones are that came often, are
-    one then, too."""
+    """Converts replies to hashable values. Replies that share a list share the result too."""
 
     def __init__(self) -> None:
         self._lists: dict[int, Any] = {}  # by the identity of the list, which its operation keeps
@@ -104,20 +116,20 @@ def _done(p: Pair, value: Any, known: bool, model: ServerModel) -> Done:
     keys = frozenset(model.keys_of(p.invoke.f, value[0], value[1]))
     ret = p.done.index if known and p.done is not None else OPEN
     whole = value[0][0] in FLUSHES
-    connection = NOBODY if value[0][0] == "SCAN" else connection_of(p)
+    connection = NO_CONNECTION if value[0][0] == "SCAN" else connection_of(p)
     return Done(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
 
 
-def about_key(listing: Done, key: bytes, *, there: bool) -> Done:
-    """Return what a listing of keys says of one as a read of that key alone."""
+def as_exists(listing: Done, key: bytes, *, exists: bool) -> Done:
+    """Return the presence or absence of a key in a listing as an EXISTS of that key."""
     word = (key.decode("latin-1"),)
     invoke, done = listing.pair.invoke, listing.pair.done
     assert done is not None, "it was answered"
     name = key.decode("utf-8", "backslashreplace")
-    told = [done.value[1][0], f"a reply {'with' if there else 'without'} {name}"]
+    description = [done.value[1][0], f"a reply {'with' if exists else 'without'} {name}"]
     return replace(
         listing,
-        value=(("EXISTS", word), int(there), *listing.value[2:]),
+        value=(("EXISTS", word), int(exists), *listing.value[2:]),
         keys=frozenset({key}),
-        pair=Pair(invoke, replace(done, value=[done.value[0], told])),
+        pair=Pair(invoke, replace(done, value=[done.value[0], description])),
     )

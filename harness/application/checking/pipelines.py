@@ -1,192 +1,181 @@
-"""The order of the commands that a connection sent without waiting for answers: a pipeline.
+"""Enforces the order of pipelined commands, which a connection sends without awaiting replies.
 
-A server executes them one after the other, in the order in which they came. Their times overlap,
-which alone would allow any order. So a search gets each with its turn, and the state says whose
-turn it is. That needs no more states: which operations were executed tells the turn of each
-connection.
+A server executes them in the order in which they were sent, but their intervals overlap, which
+alone would allow any order. So the search gets each command with its position in the pipeline, and
+its states hold each connection's next position. This adds no states, because the set of executed
+operations determines these positions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.application.checking.model import ServerModel
-from harness.application.checking.operations import NOBODY, Done
+from harness.application.checking.operations import NO_CONNECTION, Done
 from harness.checkers.linearizability.checker import decide_entries
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
 
-WIDTH: Final = 5  # further states that may be executed for each configuration of a budget
+ALTERNATIVES_PER_CONFIGURATION: Final = 5  # of a budget; see `_SearchModel`
 
 
-class UnderWay:
-    """The operations that were sent and not answered yet, by connection."""
+class Pipelines:
+    """The operations in flight, by connection."""
 
     def __init__(self) -> None:
-        self._sent: dict[int, dict[int, Done]] = {}  # by call, in this order
+        self._sent: dict[int, dict[int, Done]] = {}  # by connection and call, in order of sending
 
     def begin(self, op: Done) -> None:
         if op.keys or op.whole:
             self._sent.setdefault(op.connection, {})[op.call] = op
 
     def end(self, op: Done) -> None:
-        its = self._sent.get(op.connection, {})
-        its.pop(op.call, None)
-        if not its:
+        pipeline = self._sent.get(op.connection, {})
+        pipeline.pop(op.call, None)
+        if not pipeline:
             self._sent.pop(op.connection, None)
 
     def __iter__(self) -> Iterator[Done]:
-        return chain.from_iterable(its.values() for its in self._sent.values())
+        return chain.from_iterable(self.by_connection())
 
-    def lines(self) -> Iterable[Iterable[Done]]:
-        """Return what each connection has under way."""
-        return [its.values() for its in self._sent.values()]
+    def by_connection(self) -> Iterable[Iterable[Done]]:
+        return [pipeline.values() for pipeline in self._sent.values()]
 
-    def are_piped(self, op: Done) -> bool:
-        """Return whether its connection has sent others, too."""
-        its = self._sent.get(op.connection, {})
-        return len(its) > 1 and op.call in its
+    def is_pipelined(self, op: Done) -> bool:
+        """Return whether an operation's connection has other operations in flight."""
+        pipeline = self._sent.get(op.connection, {})
+        return len(pipeline) > 1 and op.call in pipeline
 
     def after(self, op: Done) -> Iterator[Done]:
-        """Yield what its connection has sent after an operation."""
-        its = self._sent.get(op.connection, {})
-        return (other for call, other in its.items() if call > op.call)
+        """Yield the operations that follow an operation in its pipeline."""
+        pipeline = self._sent.get(op.connection, {})
+        return (other for call, other in pipeline.items() if call > op.call)
 
     def before(self, op: Done) -> Iterator[Done]:
-        """Yield what its connection had sent before an operation, and must have been executed."""
+        """Yield the operations of its pipeline that must have been executed before an operation."""
         for call, other in self._sent.get(op.connection, {}).items():
             if call >= op.call:
                 return
-            if other.known or (other.ended and op.ended):
+            if other.known or (other.disconnected and op.disconnected):
                 yield other
 
 
-def pipelines(operations: Iterable[Done]) -> list[frozenset[bytes]]:
-    """Return the keys of those operations that overlap with others of their connection."""
+def pipeline_keys(operations: Iterable[Done]) -> list[frozenset[bytes]]:
+    """Return the keys of each run of overlapping operations on one connection."""
     last: dict[int, Done] = {}
-    found: dict[int, frozenset[bytes]] = {}
-    done: list[frozenset[bytes]] = []
+    current: dict[int, frozenset[bytes]] = {}
+    finished: list[frozenset[bytes]] = []
     for op in sorted(operations, key=lambda op: op.call):
         before = last.get(op.connection)
-        if before is not None and op.connection != NOBODY and op.call < before.ret:
-            found[op.connection] = found.get(op.connection, before.keys) | op.keys
-        elif op.connection in found:
-            done.append(found.pop(op.connection))
+        if before is not None and op.connection != NO_CONNECTION and op.call < before.ret:
+            current[op.connection] = current.get(op.connection, before.keys) | op.keys
+        elif op.connection in current:
+            finished.append(current.pop(op.connection))
         last[op.connection] = op
-    return [*done, *found.values()]
+    return [*finished, *current.values()]
 
 
-class _Turn(NamedTuple):
-    """`line`: the number of the connection. All before `place` have had their turn, or may have
-    had none: then it was that of `least`, or of one between."""
+class _Position(NamedTuple):
+    """The position of an operation in a pipeline.
 
-    line: int
+    Attributes:
+        pipeline: The number of the pipeline.
+        place: The number of earlier operations in the pipeline.
+        required: The place up to which the pipeline must have been executed. The operations from
+            there on have no reply, and may have been refused.
+    """
+
+    pipeline: int
     place: int
-    least: int
+    required: int
 
 
-class _TooWide(Exception):
-    """States stood for more others than a budget allows."""
+class _BudgetExceeded(Exception):
+    """The states of a search had more alternatives than its budget allows."""
 
 
-class _Counted:
-    """The steps of a model, counted. A budget counts configurations, but one state may stand for
-    many: each write of unknown outcome may double them, if its key may have expired."""
+class _SearchModel:
+    """A model that begins in a given state, and limits the alternatives that it executes.
 
-    def __init__(self, model: ServerModel, budget: Budget) -> None:
+    A budget counts configurations, but one state may stand for many alternatives: each unanswered
+    write may double them, if its key may have expired.
+    """
+
+    recurs = True
+    cost = 50
+
+    def __init__(self, model: ServerModel, state: Any, budget: Budget) -> None:
         self._model = model
-        self._left = WIDTH * budget.configurations
+        self._initial = state
+        self._left = ALTERNATIVES_PER_CONFIGURATION * budget.configurations
+
+    def init(self) -> Any:
+        return self._initial
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
         self._left -= self._model.width(state) - 1
         if self._left < 0:
-            raise _TooWide
+            raise _BudgetExceeded
         return self._model.step(state, f, value, known)
 
 
-class _From:
-    """A model that begins in another state."""
-
-    recurs = True
-    cost = 50
-
-    def __init__(self, model: _Counted, state: Any) -> None:
-        self.step = model.step
-        self._state = state
-
-    def init(self) -> Any:
-        return self._state
-
-
-class _InTurn:
-    """A model whose values are (turn or None, value) and whose states are (state, the place of the
-    next turn in each line)."""
-
-    recurs = True
-    cost = 50
-
-    def __init__(self, model: _Counted, state: Any, lines: int) -> None:
-        self._step = model.step
-        self._begins = state, (0,) * lines
-
-    def init(self) -> Any:
-        return self._begins
+class _PipelinedModel(_SearchModel):
+    """A model whose values are (position or None, value), and whose states are (state, the next
+    place in each pipeline)."""
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        turn, words = value
+        position, inner_value = value
         inner, places = state
-        if turn is not None and not turn.least <= places[turn.line] <= turn.place:
-            return INCONSISTENT
-        after = self._step(inner, f, words, known)
-        if after is INCONSISTENT or turn is None:
-            return after if after is INCONSISTENT else (after, places)
-        line = turn.line
-        return after, (*places[:line], turn.place + 1, *places[line + 1 :])
+        if position is not None:
+            pipeline, place, required = position
+            if not required <= places[pipeline] <= place:
+                return INCONSISTENT
+            places = (*places[:pipeline], place + 1, *places[pipeline + 1 :])
+        after = super().step(inner, f, inner_value, known)
+        return after if after is INCONSISTENT else (after, places)
 
 
 def decide(
     model: ServerModel, state: Any, operations: Iterable[Done], until: int, budget: Budget
 ) -> tuple[Sequence[Done], Outcome]:
-    """Return (operations in order of invocation, whether some order of them explains the replies
-    until a position). They begin in a state."""
-    some = sorted(operations, key=lambda op: op.call)
-    entries = [_entry(op, until) for op in some]
-    turns = _turns(some)
-    counted = _Counted(model, budget)
-    searched: _From | _InTurn = _From(counted, state)
-    if turns:
-        searched = _InTurn(counted, state, 1 + max(turn.line for turn in turns.values()))
-        entries = [replace(e, value=(turns.get(i), e.value)) for i, e in enumerate(entries)]
+    """Search for an order that explains the replies up to `until`, beginning in a state. Return the
+    operations in order of invocation, to which the outcome's indexes refer, and the outcome."""
+    by_call = sorted(operations, key=lambda op: op.call)
+    entries = [_entry(op, until) for op in by_call]
+    searched = _SearchModel(model, state, budget)
+    if positions := _positions(by_call):
+        count = 1 + max(position.pipeline for position in positions.values())
+        searched = _PipelinedModel(model, (state, (0,) * count), budget)
+        entries = [replace(e, value=(positions.get(i), e.value)) for i, e in enumerate(entries)]
     try:
-        return some, decide_entries(entries, searched, budget)
-    except _TooWide:
-        return some, Outcome(None, "configurations", configurations=budget.configurations)
+        return by_call, decide_entries(entries, searched, budget)
+    except _BudgetExceeded:
+        return by_call, Outcome(None, "configurations", configurations=budget.configurations)
 
 
-def _turns(operations: Sequence[Done]) -> dict[int, _Turn]:
-    """Return the turns of those that overlap with others of their connection, by place."""
-    lines: dict[int, list[int]] = {}
+def _positions(operations: Sequence[Done]) -> dict[int, _Position]:
+    """Return the positions of the operations on connections that use pipelining, by index."""
+    by_connection: dict[int, list[int]] = {}
     for i, op in enumerate(operations):
-        if op.connection != NOBODY:
-            lines.setdefault(op.connection, []).append(i)
-    found: dict[int, _Turn] = {}
-    line = 0
-    for its in lines.values():
-        ends = [operations[i].ret for i in its]
-        if all(end < operations[i].call for end, i in zip(ends, its[1:], strict=False)):
+        if op.connection != NO_CONNECTION:
+            by_connection.setdefault(op.connection, []).append(i)
+    found: dict[int, _Position] = {}
+    pipeline = 0
+    for indexes in by_connection.values():
+        if all(operations[i].ret < operations[j].call for i, j in pairwise(indexes)):
             continue
-        least = 0
-        for place, i in enumerate(its):
-            found[i] = _Turn(line, place, least)
-            if operations[i].known:  # others may have been refused
-                least = place + 1
-        line += 1
+        required = 0
+        for place, i in enumerate(indexes):
+            found[i] = _Position(pipeline, place, required)
+            if operations[i].known:
+                required = place + 1
+        pipeline += 1
     return found
 
 

@@ -1,8 +1,8 @@
-"""Tells whether a command would have its reply now, without executing it.
+"""Tests whether a write would get its recorded reply, without executing it.
 
-To try a command and take it back costs a copy of its key, however long that is, and on a queue or a
-counter dozens of commands are under way at once. Their replies tell their order: a push returns the
-length of the list, a pop the element that was first. A read can ask for just that.
+Executing and undoing a write costs a copy of its key, however large, and a queue or a counter may
+have dozens of writes in flight. Their replies imply their order: a push returns the length of the
+list, and a pop returns the first element. A cheap read can test exactly that.
 """
 
 from __future__ import annotations
@@ -10,55 +10,57 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-Question = tuple[tuple[Any, ...], Any]  # a read, and the reply that it must have
+Precondition = tuple[tuple[Any, ...], Any]  # a read, and the reply that it must get
 Words = Sequence[Any]
+Rule = Callable[[Words, Any], list[Precondition]]
 
 
-def _pushed(words: Words, reply: Any) -> list[Question]:
+def _push(words: Words, reply: Any) -> list[Precondition]:
     return [(("LLEN", words[1]), reply - len(words[2:]))]
 
 
-def _popped(index: str) -> Callable[[Words, Any], list[Question]]:
+def _pop(index: str) -> Rule:
     return lambda words, reply: [(("LINDEX", words[1], index), reply)] if len(words) == 2 else []
 
 
-def _counted(sign: int) -> Callable[[Words, Any], list[Question]]:
-    def asked(words: Words, reply: Any) -> list[Question]:
-        by = int(words[2]) if words[2:] else 1
-        before = reply - sign * by
-        made = [(("GET", words[1]), str(before))]
-        return made if before else [*made, (("GET", words[1]), None)]
+def _increment(sign: int) -> Rule:
+    def rule(words: Words, reply: Any) -> list[Precondition]:
+        amount = int(words[2]) if words[2:] else 1
+        before = reply - sign * amount
+        stored = [(("GET", words[1]), str(before))]
+        return stored if before else [*stored, (("GET", words[1]), None)]
 
-    return asked
-
-
-def _of_one(read: str, *, there: int) -> Callable[[Words, Any], list[Question]]:
-    """Ask whether a member is there. `there`: the reply to the command if it is."""
-
-    def asked(words: Words, reply: Any) -> list[Question]:
-        alone = reply in (0, 1) and len(words) == (4 if words[0].upper() == "HSET" else 3)
-        return [((read, *words[1:3]), int(reply == there))] if alone else []
-
-    return asked
+    return rule
 
 
-_ASKED: Final[Mapping[str, Callable[[Words, Any], list[Question]]]] = {
-    "LPUSH": _pushed, "RPUSH": _pushed, "LPOP": _popped("0"), "RPOP": _popped("-1"),
-    "INCR": _counted(1), "INCRBY": _counted(1), "DECR": _counted(-1), "DECRBY": _counted(-1),
-    "SADD": _of_one("SISMEMBER", there=0), "SREM": _of_one("SISMEMBER", there=1),
-    "HSET": _of_one("HEXISTS", there=0), "HDEL": _of_one("HEXISTS", there=1),
+def _membership(read: str, *, if_present: int) -> Rule:
+    """Test whether a single member exists. `if_present`: the write's reply if it does."""
+
+    def rule(words: Words, reply: Any) -> list[Precondition]:
+        single = reply in (0, 1) and len(words) == (4 if words[0].upper() == "HSET" else 3)
+        return [((read, *words[1:3]), int(reply == if_present))] if single else []
+
+    return rule
+
+
+_RULES: Final[Mapping[str, Rule]] = {
+    "LPUSH": _push, "RPUSH": _push, "LPOP": _pop("0"), "RPOP": _pop("-1"),
+    "INCR": _increment(1), "INCRBY": _increment(1),
+    "DECR": _increment(-1), "DECRBY": _increment(-1),
+    "SADD": _membership("SISMEMBER", if_present=0), "SREM": _membership("SISMEMBER", if_present=1),
+    "HSET": _membership("HEXISTS", if_present=0), "HDEL": _membership("HEXISTS", if_present=1),
 }  # fmt: skip
 
 
-def questions(f: str, words: Words, reply: Any) -> list[Question]:
-    """Return reads of which one has its reply if, and only if, a command would have its own now;
-    none if no read tells that."""
+def preconditions(f: str, words: Words, reply: Any) -> list[Precondition]:
+    """Return conditions of which one holds if and only if a write would get its reply. The list is
+    empty if no read can test that."""
     name = words[0].upper() if f == "write" and isinstance(words[0], str) else ""
-    ask = _ASKED.get(name)
-    counts = name not in ("LPOP", "RPOP")
-    if ask is None or (counts and type(reply) is not int):
+    rule = _RULES.get(name)
+    returns_integer = name not in ("LPOP", "RPOP")
+    if rule is None or (returns_integer and type(reply) is not int):
         return []
     try:
-        return ask(words, reply)
-    except (TypeError, ValueError, LookupError):  # an odd argument, which the server has refused
+        return rule(words, reply)
+    except (TypeError, ValueError, LookupError):  # an invalid argument, which the server refused
         return []

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from harness.application.checking.execution import Span, tried
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done
-from harness.application.checking.pipelines import decide, pipelines
-from harness.application.checking.replay_state import Present
+from harness.application.checking.pipelines import decide, pipeline_keys
+from harness.application.checking.replay_state import ReplayState
 from harness.checkers.linearizability.outcome import Budget
 
 SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)  # the numbers of spans that a search reorders
@@ -20,30 +20,30 @@ MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find the 
 STEPS_PER_OP: Final = 20
 MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
 BUDGET: Final = Budget(configurations=2_000)
-MIN_CONFIGURATIONS: Final = (
-    100  # configurations for pipelines, which have many operations to choose from
-)
+MIN_CONFIGURATIONS: Final = 100  # of a search with pipelines
 SCRIPT_BUDGET: Final = Budget(configurations=200)  # as each step takes so much longer
 
 
-class Reordered:
+class Reordering:
     """Executes the most recent operations in another order. `bound`: the operations whose order was
     found without the other keys of their pipelines, which a full search must still check."""
 
-    def __init__(self, model: ServerModel, now: Present) -> None:
+    def __init__(self, model: ServerModel, state: ReplayState) -> None:
         self.bound: list[Done] = []
         self._model = model
-        self._now = now
+        self._state = state
         self._budget = BUDGET  # for pipelines
         self._steps = 0  # the remaining budget of the searches with pipelines
 
-    def take(self, operations: Sequence[Done]) -> None:
-        """Begin with operations, given in order of invocation."""
+    def start(self, operations: Sequence[Done]) -> None:
+        """Start a replay of operations, given in order of invocation."""
         self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
 
-    def note_doubt(self, op: Done) -> None:
+    def note_unexplained(self, op: Done) -> None:
         """Note that no order explains an operation's reply."""
-        keys = self._connected_keys(op, self._now.joined(len(self._now.spans)).done, piped=True)
+        keys = self._connected_keys(
+            op, self._state.joined(len(self._state.spans)).done, pipelined=True
+        )
         if keys != op.keys:
             self.bound.append(replace(op, keys=keys))
 
@@ -53,16 +53,16 @@ class Reordered:
         fails, the keyspace is restored."""
         back = 2
         while (
-            back < min(MAX_MOVED_SPANS, len(self._now.spans))
-            and self._now.spans[-back].done[0].ret > op.call
+            back < min(MAX_MOVED_SPANS, len(self._state.spans))
+            and self._state.spans[-back].done[0].ret > op.call
         ):
             back += 1
-        back = min(back, len(self._now.spans))
-        last = [each for span in self._now.spans[-back:] for each in span.done]
+        back = min(back, len(self._state.spans))
+        last = [each for span in self._state.spans[-back:] for each in span.done]
         span = None
         left = MAX_REEXECUTED
         own: list[Done] = []  # of its connection
-        following = [o for o in self._now.sent.after(op) if o.call not in self._now.early][
+        following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
             :MAX_FOLLOWING
         ]
         for place in range(len(last) - 1, -1, -1):
@@ -73,20 +73,19 @@ class Reordered:
             if other.ret < min(each.call for each in (op, *own)):
                 break
             if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
-                if min(left, self._now.repeats) <= 0:
+                if min(left, self._state.reexecutions_left) <= 0:
                     break
                 left -= len(last)
-                self._now.repeats -= len(last)
-                span = span or self._now.joined(back)
-                for key in {key for o in following for key in o.keys if key not in span.kept}:
-                    span.kept[key] = self._now.keyspace.copy(key)
+                self._state.reexecutions_left -= len(last)
+                span = span or self._state.joined(back)
+                span.save(key for o in following for key in o.keys)
                 later = [each for each in last[place:] if each not in own]
                 for some in (following, []) if following else ([],):
                     order = [*last[:place], *own, op, *some, *later]
                     if self._reexecute(span, order):
-                        self._now.early.update(o.call for o in some)
+                        self._state.early.update(o.call for o in some)
                         span.done = order
-                        self._now.spans[-back:] = [span]
+                        self._state.spans[-back:] = [span]
                         return True
         if span is not None:
             self._reexecute(span, last)
@@ -95,37 +94,37 @@ class Reordered:
     def _reexecute(self, span: Span, order: Sequence[Done]) -> bool:
         """Execute the operations of a span in another order; return whether all replies are
         correct."""
-        keyspace = self._now.keyspace
-        keyspace.put_back(span.kept)
-        keyspace.watches, keyspace.broken = dict(span.watches), set(span.broken)
-        return all(tried(keyspace, o) for o in order)
+        span.restore()
+        return all(tried(self._state.keyspace, o) for o in order)
 
     def finds(self, op: Done) -> bool:
         """Search for an order of the most recent operations that also explains a reply. Orders that
         respect all pipelines are tried first."""
-        if self._searched_back(op, piped=True):
+        if self._searched_back(op, pipelined=True):
             return True
-        bound = self._bound(op, self._now.joined(len(self._now.spans)))
-        return bool(bound) and self._searched_back(op, piped=False)
+        bound = self._bound(op, self._state.joined(len(self._state.spans)))
+        return bool(bound) and self._searched_back(op, pipelined=False)
 
-    def _searched_back(self, op: Done, *, piped: bool) -> bool:
+    def _searched_back(self, op: Done, *, pipelined: bool) -> bool:
         for back in SEARCH_DEPTHS:
-            if back > len(self._now.spans):
+            if back > len(self._state.spans):
                 break
-            span = self._now.joined(back)
-            keys = self._connected_keys(op, span.done, piped=piped)
-            under_way = {o.call: o for key in keys for o in self._now.open.get(key, {}).values()}
+            span = self._state.joined(back)
+            keys = self._connected_keys(op, span.done, pipelined=pipelined)
+            in_flight = {
+                o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
+            }
             new = [
                 o
-                for o in under_way.values()
-                if o.keys <= keys and o.call not in self._now.early and self._now.may_come(o)
+                for o in in_flight.values()
+                if o.keys <= keys and o.call not in self._state.early and self._state.may_execute(o)
             ]
             some = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
             if any(o.whole for o in some):
                 return False
             if self._explained(op, span, keys, [*some, *(o for o in new if o is not op)]):
-                self._now.spans[-back:] = [span]
-                if not piped:
+                self._state.spans[-back:] = [span]
+                if not pipelined:
                     self._note_bound(op, span)
                 return True
         return False
@@ -137,15 +136,17 @@ class Reordered:
     def _bound(self, op: Done, span: Span) -> frozenset[bytes]:
         """Return the other keys that pipelines connect with an operation's keys. Their operations
         may refute the order that explains its reply."""
-        keys = self._connected_keys(op, span.done, piped=True)
-        return keys - self._connected_keys(op, span.done, piped=False)
+        keys = self._connected_keys(op, span.done, pipelined=True)
+        return keys - self._connected_keys(op, span.done, pipelined=False)
 
-    def _connected_keys(self, op: Done, others: Sequence[Done], *, piped: bool) -> frozenset[bytes]:
+    def _connected_keys(
+        self, op: Done, others: Sequence[Done], *, pipelined: bool
+    ) -> frozenset[bytes]:
         """Return an operation's keys and the keys that recent or pending operations connect with
-        them. `piped`: a pipeline connects keys, too."""
+        them. `pipelined`: a pipeline connects keys, too."""
         used = [o.keys for o in others]
-        if piped:
-            used += _writing_pipelines([*others, *self._now.sent])
+        if pipelined:
+            used += _writing_pipelines([*others, *self._state.pipelines])
         keys, before = set(op.keys), 0
         while len(keys) > before:
             before = len(keys)
@@ -153,45 +154,46 @@ class Reordered:
                 if not keys.isdisjoint(some):
                     keys |= some
             for key in list(keys):
-                for other in self._now.open.get(key, {}).values():
+                for other in self._state.in_flight.get(key, {}).values():
                     if other.known:
                         keys |= other.keys
         return frozenset(keys)
 
     def _explained(self, op: Done, span: Span, keys: frozenset[bytes], others: list[Done]) -> bool:
-        keyspace, model = self._now.keyspace, self._model
-        kept = {key: span.kept[key] if key in span.kept else keyspace.copy(key) for key in keys}
-        watches = tuple(sorted((n, its) for n, its in span.watches.items() if its & keys))
-        state = model.state_of(kept, (watches, tuple(sorted(span.broken))))
+        keyspace, model = self._state.keyspace, self._model
+        saved = {key: span.saved[key] if key in span.saved else keyspace.copy(key) for key in keys}
+        watches = tuple(
+            sorted((n, watched) for n, watched in span.watches.items() if watched & keys)
+        )
+        state = model.state_of(saved, (watches, tuple(sorted(span.broken))))
         scripted = op.f == "script" or any(o.f == "script" for o in others)
-        piped = self._now.sent.are_piped(op)
+        pipelined = self._state.pipelines.is_pipelined(op)
         budget = SCRIPT_BUDGET if scripted else BUDGET
-        if piped:
+        if pipelined:
             most = self._steps // (1 + len(others))
             if most < MIN_CONFIGURATIONS:
                 return False
             most = min(most, budget.configurations, self._budget.configurations)
             budget = Budget(configurations=most)
         operations, outcome = decide(model, state, [*others, op], op.ret, budget)
-        if piped:
+        if pipelined:
             self._steps -= outcome.configurations * len(operations)
-            half = max(
-                MIN_CONFIGURATIONS, self._budget.configurations // 2
-            )  # after a loss, none will help
+            # After a loss every search fails, so each failure halves the budget.
+            half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
             self._budget = BUDGET if outcome.valid else Budget(configurations=half)
         if outcome.valid is not True:
             return False
         for i in outcome.order:
             each = operations[i]
             state = model.step(state, each.f, each.value, each.known)
-        numbers = {n for n, its in keyspace.watches.items() if its & keys}
+        numbers = {n for n, watched in keyspace.watches.items() if watched & keys}
         keyspace.watches = {n: i for n, i in keyspace.watches.items() if n not in numbers}
         model.load(keyspace, state, keys)
         executed = [operations[i] for i in outcome.order]
-        span.kept = {**kept, **span.kept}
+        span.saved = {**saved, **span.saved}
         span.done = [o for o in span.done if keys.isdisjoint(o.keys)] + executed
-        self._now.early.difference_update(o.call for o in operations)
-        self._now.early.update(o.call for o in executed if o.ret > op.ret)
+        self._state.early.difference_update(o.call for o in operations)
+        self._state.early.update(o.call for o in executed if o.ret > op.ret)
         return True
 
 
@@ -201,5 +203,5 @@ def _writing_pipelines(operations: Sequence[Done]) -> list[frozenset[bytes]]:
     writes = [op for op in operations if not op.is_read]
     written = {key for op in writes for key in op.keys}
     whole = any(op.whole for op in writes)
-    some = pipelines(operations) if writes else []
+    some = pipeline_keys(operations) if writes else []
     return [keys for keys in some if whole or not written.isdisjoint(keys)]

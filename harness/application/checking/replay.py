@@ -4,8 +4,8 @@ That order respects real time, so the history is linearizable if the model retur
 This takes microseconds for each operation, whereas a search keeps every state that it has visited.
 Most replies arrive in the order of execution. Where two do not, an operation in flight is executed
 first, or a short search reorders the last operations on the same keys. A reply that neither
-explains is a *doubt*, not a violation: another order of much earlier operations may explain it (see
-`search`).
+explains is *unexplained*, not a violation: another order of much earlier operations may
+explain it (see `search`).
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from harness.application.checking.execution import Span, executed, tried
-from harness.application.checking.lookahead import Ahead
+from harness.application.checking.lookahead import Lookahead
 from harness.application.checking.model import Keyspace, ServerModel
-from harness.application.checking.operations import Done, about_key
-from harness.application.checking.reordering import Reordered
-from harness.application.checking.replay_state import Present
-from harness.application.checking.unnamed_keys import Strangers
+from harness.application.checking.operations import Done, as_exists
+from harness.application.checking.reordering import Reordering
+from harness.application.checking.replay_state import ReplayState
+from harness.application.checking.unnamed_keys import UnnamedKeys
 from harness.history.columns import OPEN
 
-SPAN: Final = 16  # operations between two checkpoints to which a search can return
-SPANS: Final = 32  # that are retained
+OPS_PER_SPAN: Final = 16  # operations between two savepoints to which a search can return
+MAX_SPANS: Final = 32  # that can still be reordered
 # Commands after which it is known whether a key exists.
 SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
@@ -35,8 +35,8 @@ class Replay:
     """Replays the operations on one database.
 
     Attributes:
-        doubts: The operations whose replies it could not explain.
-        asked: A read of a single key for each unexpected entry or omission in a listing.
+        unexplained: The operations whose replies it could not explain.
+        listing_reads: A read of a single key for each unexpected entry or omission in a listing.
         miscounts: The DBSIZE operations with a wrong reply.
     """
 
@@ -46,85 +46,84 @@ class Replay:
         keyspace: Keyspace,
         *,
         searches: bool = True,
-        may_come: Callable[[Done], bool] = lambda op: True,
-        apart: bool = False,
+        may_execute: Callable[[Done], bool] = lambda op: True,
+        independent_keys: bool = False,
     ) -> None:
         """`keyspace`: the initial state. `searches`: whether a short search may look for another
-        order. `may_come`, `apart`: see `Present`."""
-        self.doubts: list[Done] = []
-        self.asked: list[Done] = []
+        order. `may_execute`, `independent_keys`: see `ReplayState`."""
+        self.unexplained: list[Done] = []
+        self.listing_reads: list[Done] = []
         self.miscounts: list[Done] = []
         self._searches = searches
-        self._now = Present(keyspace, may_come, apart=apart)
-        self._ahead = Ahead(self._now)
-        self._reordered = Reordered(model, self._now)
-        self._strangers = Strangers(keyspace)
+        self._state = ReplayState(keyspace, may_execute, independent_keys=independent_keys)
+        self._lookahead = Lookahead(self._state)
+        self._reordering = Reordering(model, self._state)
+        self._unnamed = UnnamedKeys(keyspace)
         # Keys whose existence may depend on the order of writes, with the last write's reply.
         self._contended: dict[bytes, int] = {}
 
     def run(self, operations: Sequence[Done], until: int = OPEN) -> None:
         """Replay operations, given in order of invocation. With `until`, stop at that position or
-        at the first doubt."""
-        now = self._now
-        now.take(operations)
-        self._reordered.take(operations)
+        at the first unexplained reply."""
+        state = self._state
+        state.start(operations)
+        self._reordering.start(operations)
         calls = iter(operations)
         following = next(calls, None)
         for op in sorted((o for o in operations if o.known and o.ret <= until), key=_end):
-            if self.doubts and until < OPEN:
+            if self.unexplained and until < OPEN:
                 return
             while following is not None and following.call < op.ret:
-                now.begin(following)
-                self._strangers.begin(following)
+                state.begin(following)
+                self._unnamed.begin(following)
                 following = next(calls, None)
-            if op.call in now.early:
-                now.early.discard(op.call)
+            if op.call in state.early:
+                state.early.discard(op.call)
             else:
                 self._answered(op)
                 if not op.keys:
                     self._check_listing(op)
-            self._strangers.end(op)
+            self._unnamed.end(op)
             self._replayed(op)
-            now.end(op)
+            state.end(op)
 
     @property
     def bound(self) -> list[Done]:
-        """See `Reordered`."""
-        return self._reordered.bound
+        """See `Reordering`."""
+        return self._reordering.bound
 
     @property
     def written(self) -> set[bytes]:
         """The keys that have changed."""
-        return self._now.keyspace.written
+        return self._state.keyspace.written
 
     def _answered(self, op: Done) -> None:
         """Execute an operation whose reply has just arrived."""
-        now, keyspace, reordered = self._now, self._now.keyspace, self._reordered
-        now.keep(op)
-        in_flight = bool(now.sweeps) or any(len(now.open[key]) > 1 for key in op.keys)
+        state, keyspace, reordering = self._state, self._state.keyspace, self._reordering
+        state.save(op)
+        in_flight = bool(state.flushes) or any(len(state.in_flight[key]) > 1 for key in op.keys)
         self._note_order(op, in_flight=in_flight)
         if in_flight or keyspace.near(op.keys, *op.value[2:]):
-            correct = self._ahead.explains(op)
+            correct = self._lookahead.explains(op)
         else:
             correct = executed(keyspace, op)
-            now.extend(op)
+            state.add_unnamed_keys(op)
             if correct:
-                now.spans[-1].done.append(op)
-        if not (correct or reordered.inserts(op) or (self._searches and reordered.finds(op))):
+                state.spans[-1].done.append(op)
+        if not (correct or reordering.inserts(op) or (self._searches and reordering.finds(op))):
             if op.is_scripted and not tried(keyspace, op):
-                now.extend(op)
-            self.doubts.append(op)
-            reordered.note_doubt(op)
-            kept = now.spans[-1].kept
-            kept.update({key: keyspace.copy(key) for key in op.keys if key not in kept})
+                state.add_unnamed_keys(op)
+            self.unexplained.append(op)
+            reordering.note_unexplained(op)
+            state.spans[-1].save(op.keys)
             keyspace.forget(op.keys)
-            now.spans[-1].done.append(op)
-            self._left(now.spans)
-            now.spans = [Span(keyspace)]
-        if len(now.spans[-1].done) >= SPAN:
-            now.spans.append(Span(keyspace))
-            self._left(now.spans[:-SPANS])
-            del now.spans[:-SPANS]
+            state.spans[-1].done.append(op)
+            self._left(state.spans)
+            state.spans = [Span(keyspace)]
+        if len(state.spans[-1].done) >= OPS_PER_SPAN:
+            state.spans.append(Span(keyspace))
+            self._left(state.spans[:-MAX_SPANS])
+            del state.spans[:-MAX_SPANS]
 
     def _note_order(self, op: Done, *, in_flight: bool) -> None:
         """Track the keys whose existence may depend on the order of concurrent writes, until an
@@ -143,32 +142,34 @@ class Replay:
     def _check_listing(self, listing: Done) -> None:
         """Check a listing by the keys that it unexpectedly includes or omits."""
         if listing.value[0][0] == "DBSIZE":
-            if not self.doubts and not self._is_possible_count(listing):
+            if not self.unexplained and not self._is_possible_count(listing):
                 self.miscounts.append(listing)
             return
-        for key, there in self._now.keyspace.listed(*listing.value[:2]):
-            if listing.call in self._now.open.get(key, ()):  # it is among the operations already
+        for key, exists in self._state.keyspace.listed(*listing.value[:2]):
+            if listing.call in self._state.in_flight.get(
+                key, ()
+            ):  # it is among the operations already
                 continue
-            if there and self._strangers.may_come:
+            if exists and self._unnamed.may_come:
                 continue
-            asked = about_key(listing, key, there=there)
-            self.asked.append(asked)
-            self._now.open_keys(asked)
-            self._answered(asked)
-            self._now.close_keys(asked)
+            read = as_exists(listing, key, exists=exists)
+            self.listing_reads.append(read)
+            self._state.open_keys(read)
+            self._answered(read)
+            self._state.close_keys(read)
 
     def _is_possible_count(self, listing: Done) -> bool:
         """Return whether the reply to DBSIZE is possible."""
-        last = [op for span in self._now.spans for op in span.done]
+        last = [op for span in self._state.spans for op in span.done]
         concurrent = [op for op in last if op.ret > listing.call]
-        if self._strangers.may_come or (last and len(concurrent) == len(last)):  # or more of them
+        if self._unnamed.may_come or (last and len(concurrent) == len(last)):  # or more of them
             return True
-        if self._now.sweeps or any(op.whole for op in concurrent):
+        if self._state.flushes or any(op.whole for op in concurrent):
             return True
         unsure = set(self._contended).union(
-            self._now.open, *(op.keys for op in concurrent if not op.is_read)
+            self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
-        return self._now.keyspace.counts(listing.value[1], unsure)
+        return self._state.keyspace.counts(listing.value[1], unsure)
 
     def _replayed(self, op: Done) -> None:
         """A hook that is called after each reply, while its operation still counts as in flight."""

@@ -1,117 +1,119 @@
-"""What a replay of an application has come to: what the keys hold, what is under way, and what was
-executed last."""
+"""The state of a replay: the keyspace, the operations in flight, and the most recent operations."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from typing import Final
 
-from harness.application.checking.execution import Span, changes, noticed
+from harness.application.checking.execution import Span, may_change
 from harness.application.checking.model import Keyspace
 from harness.application.checking.operations import Done
-from harness.application.checking.pipelines import UnderWay
+from harness.application.checking.pipelines import Pipelines
 
-REPEATS: Final = 5  # for each operation
+MIN_REEXECUTIONS: Final = 50_000
+REEXECUTIONS_PER_OP: Final = 5
 
 
-class Present:
-    """`open`: what is under way, by key and call; `sweeps`: what is under way on all keys. `sent`:
-    the same by connection. `early`: the calls of operations that were executed before their answer.
-    `spans`: what was executed last. `repeats`: operations that may be executed again."""
+class ReplayState:
+    """The state that a replay shares with its strategies, `Lookahead` and `Reordering`.
+
+    Attributes:
+        operations: All operations of the replay, in order of invocation.
+        in_flight: The operations in flight, by key and call.
+        flushes: The flushes in flight, by call.
+        pipelines: The operations in flight, by connection.
+        early: The calls of the operations that were executed before their reply arrived.
+        spans: The most recently executed operations, which can still be reordered.
+        reexecutions_left: The remaining budget for executing operations more than once.
+    """
 
     def __init__(
-        self, keyspace: Keyspace, may_come: Callable[[Done], bool], *, apart: bool
+        self, keyspace: Keyspace, may_execute: Callable[[Done], bool], *, independent_keys: bool
     ) -> None:
-        """`may_come`: returns whether an operation that is under way may still be executed.
-        `apart`: a connection's operations on other keys need not come first."""
+        """
+        Args:
+            keyspace: The initial state.
+            may_execute: Returns whether an operation in flight may still be executed.
+            independent_keys: An operation may overtake its connection's operations on other keys.
+        """
         self.keyspace = keyspace
-        self.may_come = may_come
-        self.open: dict[bytes, dict[int, Done]] = {}
-        self.sent = UnderWay()
-        self.sweeps: dict[int, Done] = {}
+        self.may_execute = may_execute
+        self.operations: Sequence[Done] = ()
+        self.in_flight: dict[bytes, dict[int, Done]] = {}
+        self.flushes: dict[int, Done] = {}
+        self.pipelines = Pipelines()
         self.early: set[int] = set()
         self.spans = [Span(keyspace)]
-        self.repeats = 0
-        self.operations: Sequence[Done] = ()
-        self._apart = apart
+        self.reexecutions_left = 0
+        self._independent_keys = independent_keys
 
-    def take(self, operations: Sequence[Done]) -> None:
-        """Begin with operations, given in order of invocation."""
+    def start(self, operations: Sequence[Done]) -> None:
+        """Start a replay of operations, given in order of invocation."""
         self.operations = operations
-        self.repeats = 50_000 + REPEATS * len(operations)
+        self.reexecutions_left = MIN_REEXECUTIONS + REEXECUTIONS_PER_OP * len(operations)
 
     def begin(self, op: Done) -> None:
-        """Hear that an operation was sent."""
-        self.sent.begin(op)
+        """Note that an operation was sent."""
+        self.pipelines.begin(op)
         if op.whole:
-            self.sweeps[op.call] = op
+            self.flushes[op.call] = op
         self.open_keys(op)
 
     def end(self, op: Done) -> None:
-        """Hear that an operation was answered."""
-        self.sent.end(op)
-        self.sweeps.pop(op.call, None)
+        """Note that an operation's reply arrived."""
+        self.pipelines.end(op)
+        self.flushes.pop(op.call, None)
         self.close_keys(op)
 
     def open_keys(self, op: Done) -> None:
         for key in op.keys:
-            self.open.setdefault(key, {})[op.call] = op
+            self.in_flight.setdefault(key, {})[op.call] = op
 
     def close_keys(self, op: Done) -> None:
         for key in op.keys:
-            its = self.open[key]
-            del its[op.call]
-            if not its:
-                del self.open[key]
+            on_key = self.in_flight[key]
+            del on_key[op.call]
+            if not on_key:
+                del self.in_flight[key]
 
-    @cached_property
-    def noticed(self) -> dict[int, tuple[int, int]]:
-        """See `noticed`. Most replays of a few operations end before they need it."""
-        return noticed(self.operations)
-
-    def extend(self, op: Done) -> None:
-        """Add the keys to an operation that its scripts have used without naming them."""
+    def add_unnamed_keys(self, op: Done) -> None:
+        """Add to an executed operation the keys that its scripts used without naming them."""
         used = self.keyspace.used
         for key in used.keys() - op.keys:
-            self.spans[-1].kept.setdefault(key, used[key])
-            self.open.setdefault(key, {})[op.call] = op
+            self.spans[-1].saved.setdefault(key, used[key])
+            self.in_flight.setdefault(key, {})[op.call] = op
         if used:
             op.keys |= used.keys()
 
-    def keep(self, op: Done) -> None:
-        """Keep what the keys hold that an operation may write."""
-        kept = self.spans[-1].kept
+    def save(self, op: Done) -> None:
+        """Save the keys that an operation may write, so that it can be undone."""
         if op.whole:
-            for key in self.keyspace.keys:
-                if key not in kept:
-                    kept[key] = self.keyspace.copy(key)
-        elif changes(self.keyspace, op):
-            for key in op.keys:
-                if key not in kept:
-                    kept[key] = self.keyspace.copy(key)
+            self.spans[-1].save(self.keyspace.keys)
+        elif may_change(self.keyspace, op):
+            self.spans[-1].save(op.keys)
 
-    def joined(self, back: int) -> Span:
-        """Return the last spans as one."""
-        first, *later = self.spans[-back:]
-        joined = Span(self.keyspace)
-        joined.watches, joined.broken = first.watches, first.broken
-        for span in (first, *later):
+    def joined(self, count: int) -> Span:
+        """Return the last `count` spans as one span."""
+        spans, joined = self.spans[-count:], Span(self.keyspace)
+        joined.watches, joined.broken = spans[0].watches, spans[0].broken
+        for span in spans:
             joined.add(span)
         return joined
 
-    def under_way(self, op: Done) -> list[Done]:
-        """Return the writes under way on the keys of an operation."""
-        found = {o.call: o for key in op.keys for o in self.open.get(key, {}).values()}
-        found |= self.sweeps
+    def concurrent_writes(self, op: Done) -> list[Done]:
+        """Return the unexecuted writes in flight on an operation's keys."""
+        found = {o.call: o for key in op.keys for o in self.in_flight.get(key, {}).values()}
+        found |= self.flushes
         found.pop(op.call, None)
         return [
             o
             for o in found.values()
-            if o.call not in self.early and not o.is_read and self.may_come(o)
+            if o.call not in self.early and not o.is_read and self.may_execute(o)
         ]
 
     def sent_before(self, op: Done) -> list[Done]:
-        """Return what its connection had sent before an operation, and was not executed."""
-        some = [o for o in self.sent.before(op) if o.call not in self.early]
-        return [o for o in some if not o.keys.isdisjoint(op.keys)] if self._apart else some
+        """Return the unexecuted operations that precede an operation in its pipeline."""
+        earlier = [o for o in self.pipelines.before(op) if o.call not in self.early]
+        if self._independent_keys:
+            return [o for o in earlier if not o.keys.isdisjoint(op.keys)]
+        return earlier

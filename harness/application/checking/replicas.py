@@ -1,18 +1,18 @@
-"""What replicas have answered an application.
+"""The check `replica-values`: replicas return only values that the application wrote.
 
-A replica may be as late as it likes, and after a failover it may show what the next primary never
-had. So its reads have no place in the order of the others. But it can only show a value that the
+A replica may lag without limit, and after a failover it may have writes that the new primary never
+had. So its reads are not ordered with the other operations. But it can only return a value that the
 application had sent to that key before, in a command that was not refused.
 
-Rejected: to look for the state of the primary that a read shows. With writes that overlap, or are
-lost, the states are too many, and a wrong guess would accuse a right server.
+The check does not search for the primary's state that a read shows. Concurrent and lost writes
+allow too many states, and a wrong guess would be a false positive.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from harness.application.checking.formatting import connection, told
+from harness.application.checking.formatting import connection, describe_command
 from harness.application.checking.model import ServerModel
 from harness.checkers.claims.findings import Findings
 from harness.checkers.verdict import Verdict
@@ -23,12 +23,12 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.violations import TYPES
 
-INVENTED: Final = TYPES["application-value-never-written"]
+NEVER_WRITTEN: Final = TYPES["application-value-never-written"]
 
 
-class _Given:
-    """From which position of a history on keys may hold which values, in any database: keys move
-    between these."""
+class _WrittenValues:
+    """The position in the history from which a key may hold each value. Databases are not
+    distinguished, because keys can move between them."""
 
     def __init__(self, recorded: Recorded, model: ServerModel) -> None:
         self._values: dict[tuple[bytes | None, str], int] = {}
@@ -44,7 +44,7 @@ class _Given:
                 for value in values or ():
                     self._values.setdefault((key, value), p.invoke.index)
 
-    def is_open(self, key: bytes, position: int) -> bool:
+    def is_unknown(self, key: bytes, position: int) -> bool:
         """Return whether a key may have held anything before a position."""
         return min(self._anything.get(key, OPEN), self._anything.get(None, OPEN)) < position
 
@@ -53,7 +53,7 @@ class _Given:
 
 
 class ValuesOfReplicas:
-    """The claim that replicas return no value but those that were written to the key before."""
+    """Checks that replicas return only values that were written to the key before."""
 
     def __init__(self, model: ServerModel) -> None:
         self._model = model
@@ -64,37 +64,37 @@ class ValuesOfReplicas:
             return Verdict(
                 valid=True, why="the application did not read from replicas", judged=False
             )
-        given, findings = _Given(recorded, self._model), Findings(recorded)
-        judged = sum(self._judged(read, given, findings) for read in reads)
-        evidence = {"reads": len(reads), "judged": judged}
+        written, findings = _WrittenValues(recorded, self._model), Findings(recorded)
+        compared = sum(self._check_read(read, written, findings) for read in reads)
+        evidence = {"reads": len(reads), "judged": compared}
         if findings:
             return findings.verdict(evidence)
         why = (
             f"{counted(len(reads), 'replica read')} returned only values that had been written to "
             "their keys; staleness is not checked"
         )
-        if not judged:
+        if not compared:
             why = (
                 f"{counted(len(reads), 'replica read')} returned no value that this check can "
                 "compare with a recorded write"
             )
-        elif judged < len(reads):
-            why += f"; {judged:,} of them could be compared with recorded writes"
-        return Verdict(valid=True, why=why, evidence=evidence, judged=judged > 0)
+        elif compared < len(reads):
+            why += f"; {compared:,} of them could be compared with recorded writes"
+        return Verdict(valid=True, why=why, evidence=evidence, judged=compared > 0)
 
-    def _judged(self, read: Pair, given: _Given, findings: Findings) -> bool:
-        """Judge a read; return whether it showed anything to judge."""
+    def _check_read(self, read: Pair, written: _WrittenValues, findings: Findings) -> bool:
+        """Check a read; return whether it had a value that could be checked."""
         assert read.done is not None
         words, seen = read.value[1][:2]
-        position, judged = read.done.index, False
+        position, compared = read.done.index, False
         for key, value in self._model.shown(words, seen):
-            if given.is_open(key, position):
+            if written.is_unknown(key, position):
                 continue
-            judged = True
-            if not given.has(key, value, position):
+            compared = True
+            if not written.has(key, value, position):
                 findings.report(
-                    INVENTED, [(read, f"{told(read)}: {value}")], wrong=read, value=value,
-                    command=told(read), connection=connection(read),
+                    NEVER_WRITTEN, [(read, f"{describe_command(read)}: {value}")], wrong=read,
+                    value=value, command=describe_command(read), connection=connection(read),
                 )  # fmt: skip
                 break
-        return judged
+        return compared

@@ -22,7 +22,7 @@ from harness.application.checking.execution import executed
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.pipelines import decide
-from harness.application.checking.rollback import Explains, GoneBack
+from harness.application.checking.rollback import Explains, Rollback
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 
@@ -66,15 +66,15 @@ class Found(msgspec.Struct):
 
 
 def components(
-    operations: Sequence[Done], doubtful: Iterable[bytes], model: ServerModel
+    operations: Sequence[Done], suspects: Iterable[bytes], model: ServerModel
 ) -> Iterator[tuple[frozenset[bytes], list[Done]]]:
-    """Yield each group of connected keys that has a doubtful key, with its operations in order of
+    """Yield each group of connected keys that has a suspect key, with its operations in order of
     invocation."""
-    above: dict[bytes, bytes] = {}
+    parent: dict[bytes, bytes] = {}
 
-    def first(key: bytes) -> bytes:
-        while (over := above.setdefault(key, key)) != key:
-            above[key] = key = above[over]
+    def root(key: bytes) -> bytes:
+        while (next_key := parent.setdefault(key, key)) != key:
+            parent[key] = key = parent[next_key]
         return key
 
     for op in operations:
@@ -82,15 +82,15 @@ def components(
             named = model.bound(op.f, op.value, known=op.known)
             for its in [tuple(op.keys)] if op.is_scripted else named:
                 for key in its[1:]:
-                    above[first(key)] = first(its[0])
-    wanted = {first(key) for key in doubtful}
+                    parent[root(key)] = root(its[0])
+    wanted = {root(key) for key in suspects}
     members: dict[bytes, set[bytes]] = {one: {one} for one in wanted}
-    for key in list(above):
-        if first(key) in wanted:
-            members[first(key)].add(key)
+    for key in list(parent):
+        if root(key) in wanted:
+            members[root(key)].add(key)
     done_to: dict[bytes, list[Done]] = {one: [] for one in wanted}
     for op in operations:
-        for one in wanted if op.whole else wanted.intersection(map(first, op.keys)):
+        for one in wanted if op.whole else wanted.intersection(map(root, op.keys)):
             done_to[one].append(op)
     for one, keys in members.items():
         yield frozenset(keys), [*_within(done_to[one], frozenset(keys), model)]
@@ -114,61 +114,63 @@ class Search:
     def __init__(self, model: ServerModel) -> None:
         self.found = Found()
         self._model = model
-        self._doubts: frozenset[int] = frozenset()  # by call
+        self._unexplained: frozenset[int] = frozenset()  # by call
 
     def check(
-        self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
     ) -> None:
-        """Check the operations on a database, given in order of invocation. `doubts`: those that a
-        replay could not explain; `unknown`: the keys whose initial value is unknown."""
-        self._doubts = frozenset(op.call for op in doubts)
+        """Check the operations on a database, given in order of invocation. `unexplained`: those
+        that a replay could not explain; `unknown`: the keys whose initial value is unknown."""
+        self._unexplained = frozenset(op.call for op in unexplained)
         group_of: dict[bytes, frozenset[bytes]] = {}
         wrong: set[frozenset[bytes]] = set()
-        for keys, some in components(operations, {k for d in doubts for k in d.keys}, self._model):
+        for keys, some in components(
+            operations, {k for d in unexplained for k in d.keys}, self._model
+        ):
             group_of |= dict.fromkeys(keys, keys)
             if not self._is_valid(keys, some, unknown):
                 wrong.add(keys)
         joined: set[frozenset[bytes]] = set()
-        for doubt in doubts:  # keys that are valid alone may be invalid together
-            groups = {group_of[key] for key in doubt.keys}
+        for suspect in unexplained:  # keys that are valid alone may be invalid together
+            groups = {group_of[key] for key in suspect.keys}
             together = frozenset().union(*groups)
             if len(groups) > 1 and not groups & wrong and together not in joined:
                 joined.add(together)
                 self._is_valid(together, [*_within(operations, together, self._model)], unknown)
 
     def check_after_losses(
-        self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
     ) -> None:
         """Check the replies that failovers leave unexplained, if their keys have few operations. A
         reply that seems wrong counts as undecided, since more writes may be lost than were
         found."""
         few, known = [], len(self.found.wrong)
-        wanted = {key for doubt in doubts for key in doubt.keys}
+        wanted = {key for suspect in unexplained for key in suspect.keys}
         on: dict[bytes, list[int]] = {key: [] for key in wanted}
         for place, op in enumerate(operations):
             for key in wanted.intersection(op.keys):
                 on[key].append(place)
-        for doubt in doubts:
+        for suspect in unexplained:
             if (
-                len({place for key in doubt.keys for place in on[key][: MAX_OPS_AFTER_LOSS + 1]})
+                len({place for key in suspect.keys for place in on[key][: MAX_OPS_AFTER_LOSS + 1]})
                 <= MAX_OPS_AFTER_LOSS
             ):
-                few.append(doubt)
+                few.append(suspect)
             else:
-                self.found.undecided.append(doubt.keys)
+                self.found.undecided.append(suspect.keys)
         self.check(operations, few, unknown)
         self.found.undecided += [op.keys for op in self.found.wrong[known:]]
         del self.found.wrong[known:]
 
     def refutes(
-        self, operations: Sequence[Done], doubts: Sequence[Done], unknown: Collection[bytes]
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
     ) -> bool | None:
         """Return whether some group of keys has no valid order; None if the searches cannot decide
         that. The groups with the fewest operations are tried first."""
-        groups = components(operations, {k for d in doubts for k in d.keys}, self._model)
+        groups = components(operations, {k for d in unexplained for k in d.keys}, self._model)
         found: bool | None = False
         for keys, some in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
-            first = min(op.ret for op in doubts if not keys.isdisjoint(op.keys))
+            first = min(op.ret for op in unexplained if not keys.isdisjoint(op.keys))
             state = self._initial_state(keys, unknown)
             valid = self._has_order(some, state, first)
             if valid is True:  # later replies may contradict that order
@@ -201,7 +203,7 @@ class Search:
 
     def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
         for some, begins in self._segments(keys, operations, state):
-            explained = min((op.ret for op in some if op.call in self._doubts), default=0) - 1
+            explained = min((op.ret for op in some if op.call in self._unexplained), default=0) - 1
             if not _Segment(self._model, self.found, begins, some, explained).check():
                 self.found.undecided.append(keys)
                 return
@@ -238,7 +240,7 @@ class _Loss(NamedTuple):
         nodes: The old primaries.
     """
 
-    gone: GoneBack
+    rollback: Rollback
     left: list[Done]
     known: int
     nodes: set[str]
@@ -274,7 +276,7 @@ class _Segment:
             at = self._refuted()
             if at is None:
                 return False
-            if _node(at) in self._replaced:
+            if at.node in self._replaced:
                 self._operations.remove(at)
                 if at.is_read:
                     self._found.stale.append(at)
@@ -354,23 +356,23 @@ class _Segment:
         for new in since(ended, at):
             later = set(map(id, new))
             old = [op for op in ended if id(op) not in later]
-            nodes = {_node(op) for op in new}
-            new += [op for op in in_flight if _node(op) in nodes]
-            before = [*old, *unknown, *(op for op in in_flight if _node(op) not in nodes)]
+            nodes = {op.node for op in new}
+            new += [op for op in in_flight if op.node in nodes]
+            before = [*old, *unknown, *(op for op in in_flight if op.node not in nodes)]
             order = self._decided(self._state, before, BUDGET, at.ret)
             if order.valid is not True:
                 continue
             by_call = sorted(before, key=lambda op: op.call)
             done = [by_call[i] for i in order.order if not by_call[i].is_read]
-            gone = GoneBack(self._model, done, self._state)
-            explained = gone.explains(new, unknown, at.ret, self._explains(at))
-            if explained and any(map(_writes, gone.lost)):
+            rollback = Rollback(self._model, done, self._state)
+            explained = rollback.explains(new, unknown, at.ret, self._explains(at))
+            if explained and any(map(_writes, rollback.lost)):
                 begins = min(op.ret for op in new)
-                self._replaced |= {_node(op) for op in old if op.ret > begins}
-                gone_by = set(map(id, old))
-                left = [op for op in self._operations if id(op) not in gone_by]
-                before_it = {_node(op) for op in old}
-                self._loss = _Loss(gone, left, len(self._found.lost), before_it - nodes)
+                self._replaced |= {op.node for op in old if op.ret > begins}
+                preceding = set(map(id, old))
+                left = [op for op in self._operations if id(op) not in preceding]
+                before_it = {op.node for op in old}
+                self._loss = _Loss(rollback, left, len(self._found.lost), before_it - nodes)
                 self._continue_after_loss(
                     at if id(at) in later else min(new, key=lambda op: op.ret)
                 )
@@ -383,7 +385,7 @@ class _Segment:
             return False
         new = [op for op in self._operations if op.known and op.call < at.ret]
         unknown = [op for op in self._loss.left if not op.known and op.call < at.ret]
-        found = self._loss.gone.explains(new, unknown, at.ret, self._explains(at))
+        found = self._loss.rollback.explains(new, unknown, at.ret, self._explains(at))
         if found:
             self._continue_after_loss(at)
         return found
@@ -391,18 +393,18 @@ class _Segment:
     def _came_back(self, at: Done) -> bool:
         """Explain a reply by an old primary that is the primary again with all its data. Then the
         other primary's writes are lost, and not its own."""
-        if self._loss is None or _node(at) not in self._loss.nodes:
+        if self._loss is None or at.node not in self._loss.nodes:
             return False
-        gone, _, known, _ = self._loss
-        new = [op for op in self._operations if op.known and _node(op) == _node(at)]
-        if not self._explains(at)(gone.last, [op for op in new if op.call < at.ret]):
+        rollback, _, known, _ = self._loss
+        new = [op for op in self._operations if op.known and op.node == at.node]
+        if not self._explains(at)(rollback.before, [op for op in new if op.call < at.ret]):
             return False
-        between = [op for op in self._operations if op.known and _node(op) != _node(at)]
+        between = [op for op in self._operations if op.known and op.node != at.node]
         lost = [Lost(op, at) for op in between if _writes(op)]
         if not lost:
             return False
         self._found.lost[known:] = lost
-        self._state, self._operations, self._loss = gone.last, new, None
+        self._state, self._operations, self._loss = rollback.before, new, None
         return True
 
     def _explains(self, at: Done) -> Explains:
@@ -412,24 +414,24 @@ class _Segment:
     def _continue_after_loss(self, at: Done) -> None:
         """Continue from the state to which the database rolled back, as an operation shows."""
         assert self._loss is not None
-        gone, left, known, _ = self._loss
+        rollback, left, known, _ = self._loss
         shown = {each.write.call: each.shown for each in self._found.lost[known:]}
         self._found.lost[known:] = [
             Lost(op, reader, losses)
-            for op, all_losses in self._effective(gone.lost)
+            for op, all_losses in self._effective(rollback.lost)
             if (losses := visible(all_losses, reader := shown.get(op.call, at)))
         ]
         if len(self._found.lost) == known:  # only unacknowledged writes were lost, after a read
             self._found.wrong.append(at)
-        self._state = gone.state
-        stayed = set(map(id, gone.stayed))
-        self._operations = [op for op in left if id(op) not in stayed]
+        self._state = rollback.state
+        retained = set(map(id, rollback.retained))
+        self._operations = [op for op in left if id(op) not in retained]
 
     def _effective(self, lost: Sequence[Done]) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
         """Return the acknowledged writes, given in order, that still had an effect in the end."""
         assert self._loss is not None
         keyspace = self._model.keyspace()
-        self._model.load(keyspace, self._loss.gone.state, ())
+        self._model.load(keyspace, self._loss.rollback.state, ())
         return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
 
     def _dropped_one_write(self, at: Done) -> bool:
@@ -460,7 +462,7 @@ def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
     ended: list[Done] = []
     known = [op for op in operations if op.known and not op.whole]
     for op in operations:
-        later = (o.ret for o in known if o.call > op.call and _node(o) != _node(op))
+        later = (o.ret for o in known if o.call > op.call and o.node != op.node)
         end = OPEN if op.known else min(later, default=OPEN)
         if end < OPEN and len(ended) < MAX_UNANSWERED:
             ended.append(replace(op, ret=end))
@@ -475,18 +477,14 @@ def _writes(op: Done) -> bool:
     return not op.is_read and op.value[0][0] != "WATCH"
 
 
-def _node(op: Done) -> str:
-    return (op.pair.done.node if op.pair.done is not None else None) or ""
-
-
 def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
     """Yield the operations that may have followed the loss that an operation shows: those of one
     node since it took over from another. The operation's own node comes first."""
     by_return = sorted(ended, key=lambda op: op.ret)
-    begins = [i for i in range(1, len(ended)) if _node(by_return[i]) != _node(by_return[i - 1])]
-    for first in sorted(begins[-MAX_TERMS:], key=lambda i: _node(by_return[i]) != _node(at)):
-        node = _node(by_return[first])
-        yield [op for op in by_return[first:] if _node(op) == node]
+    begins = [i for i in range(1, len(ended)) if by_return[i].node != by_return[i - 1].node]
+    for first in sorted(begins[-MAX_TERMS:], key=lambda i: by_return[i].node != at.node):
+        node = by_return[first].node
+        yield [op for op in by_return[first:] if op.node == node]
 
 
 def _since_restarts(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:

@@ -156,7 +156,7 @@ def _converges(
             model.forget_steps()
             replay = Replay(model, model.keyspace())
             replay.run([replace(op) for op in operations])  # a replay may add keys to them
-            explained = explained and not (replay.doubts or replay.bound or replay.miscounts)
+            explained = explained and not (replay.unexplained or replay.bound or replay.miscounts)
         transfers.recording = False
         model.forget_steps()
         return explained

@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 
-from harness.application.checking.execution import tried
+from harness.application.checking.execution import Savepoint, executed, tried
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 
@@ -71,15 +71,12 @@ def _first_unbounded(
 
 def _try_unanswered(keyspace: Keyspace, op: Done) -> None:
     """Execute an operation and undo it; `keyspace.used` then has the keys that it did not name."""
-    before = {key: keyspace.copy(key) for key in op.keys}
-    watches, broken = dict(keyspace.watches), set(keyspace.broken)
-    keyspace.used.clear()
-    keyspace.execute(op.f, op.value, op.known)
-    keyspace.put_back({**keyspace.used, **before})
-    keyspace.watches, keyspace.broken = watches, broken
+    savepoint = Savepoint(keyspace, op.keys)
+    executed(keyspace, op)
+    savepoint.undo_last()
 
 
-class Strangers:
+class UnnamedKeys:
     """Notes in a keyspace whether it may have such keys, from the operations on it."""
 
     def __init__(self, keyspace: Keyspace) -> None:
@@ -97,7 +94,7 @@ class Strangers:
         calls = op.is_scripted
         if op.f == "other" or (calls and not op.known):
             self._until = max(self._until, op.ret)
-            self._keyspace.strangers = True
+            self._keyspace.has_unnamed_keys = True
             if calls:
                 self._extend(op)
         elif calls:
@@ -114,9 +111,9 @@ class Strangers:
         calls = op.is_scripted
         if calls:
             self._scripts.discard(op.call)
-        if not self._keyspace.strangers:
+        if not self._keyspace.has_unnamed_keys:
             return
         if op.whole and op.call > self._until:
-            self._keyspace.strangers = False
+            self._keyspace.has_unnamed_keys = False
         elif calls:  # the keyspace has noted it if this one could not be followed
             self._until = max(self._until, op.ret)

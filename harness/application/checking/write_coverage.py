@@ -60,7 +60,7 @@ class TrackingReplay(Replay):
         self._existing = set(keyspace.unknown)
 
     def _replayed(self, op: Done) -> None:
-        unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._now
+        unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._state
         if op.whole:
             self._existing &= unknown
             for key in reasons.keys() - unknown:
@@ -74,7 +74,7 @@ class TrackingReplay(Replay):
                 self._existing.discard(key)
                 self.unknown_at.setdefault(key, {}).update(
                     (call, reason)
-                    for call, each in now.open[key].items()
+                    for call, each in now.in_flight[key].items()
                     if (each is op or call in now.early) and not overwrites(self._model, each, key)
                 )
 
@@ -91,7 +91,7 @@ class TrackingReplay(Replay):
     def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
         """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
         up on their keys because of a loss, but the analysis of the loss followed them."""
-        first = min((op.ret for op in self.doubts), default=OPEN)
+        first = min((op.ret for op in self.unexplained), default=OPEN)
         followed = (op for op in operations if op.is_read or (op.is_scripted and op.f != "other"))
         for op in followed:
             for key in op.keys if op.ret >= first else ():

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from harness.application.checking.execution import tried
+from harness.application.checking.execution import Savepoint, tried
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.confirmation.server import FreshServer
@@ -97,13 +97,10 @@ class Comparison:
 
     def _would_accept(self, replayed: Done, reply: Any) -> bool:
         """Return whether the model would accept another reply, without changing its state."""
-        keyspace = self._keyspace
-        before = {key: keyspace.copy(key) for key in replayed.keys}
-        watches, broken = dict(keyspace.watches), set(keyspace.broken)
+        savepoint = Savepoint(self._keyspace, replayed.keys)
         words, _, *times = replayed.value
-        accepted = tried(keyspace, replace(replayed, value=(words, reply, *times)))
-        keyspace.put_back({**keyspace.used, **before})
-        keyspace.watches, keyspace.broken = watches, broken
+        accepted = tried(self._keyspace, replace(replayed, value=(words, reply, *times)))
+        savepoint.undo_last()
         return accepted
 
     def _depends_on_clock(self, op: Done, reply: Any) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from harness.application.checking.blocking import settle
+from harness.application.checking.blocking import narrow_blocking
 from harness.application.checking.execution import Span
 from harness.application.checking.model import ServerModel
 from harness.application.checking.operations import Done, by_database
@@ -36,7 +36,7 @@ def sequences(
     for database, operations in by_database(recorded.primary_pairs, model).items():
         keys = {key for op in operations if op.call in rejected for key in rejected[op.call].keys}
         if keys and not database.startswith("-"):  # a negative number holds function libraries
-            settle(operations, model)
+            narrow_blocking(operations, model)
             selected = _connected(operations, keys)[:budget]
             budget -= len(selected)
             yield _Order(model).of(selected)
@@ -71,7 +71,7 @@ class _Order(Replay):
 
     def of(self, operations: Sequence[Done]) -> list[Done]:
         self.run(operations)
-        self._left(self._now.spans)
+        self._left(self._state.spans)
         return self._order
 
     def _left(self, spans: Sequence[Span]) -> None:

@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from harness.application.checking.checks import Judgement
-from harness.application.checking.formatting import answer, connection
+from harness.application.checking.checks import Analyzer
+from harness.application.checking.formatting import connection, describe_reply
 from harness.checkers.claims.driver_effects import Effects, changed, is_answered, reply_to, words_of
 from harness.checkers.claims.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -52,10 +52,10 @@ class OncePerCall:
     """The claim that each call took effect once at most, and that its caller was told what a server
     had answered."""
 
-    def __init__(self, judgement: Judgement, repeatable: Collection[str] = ()) -> None:
-        """`judgement`: of what the database did. `repeatable`: first words, and scripts, of calls
+    def __init__(self, analyzer: Analyzer, repeatable: Collection[str] = ()) -> None:
+        """`analyzer`: of what the database did. `repeatable`: first words, and scripts, of calls
         that change nothing when they are done again."""
-        self._judgement = judgement
+        self._analyzer = analyzer
         self._repeatable = repeatable
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -90,7 +90,7 @@ class OncePerCall:
 
     def _effects(self, recorded: Recorded) -> dict[str, Effects]:
         """Return what happened to each key."""
-        found = self._judgement.of(recorded).found
+        found = self._analyzer.of(recorded).found
         shaken: dict[str, int] = {}
         for lost in found.lost:  # until that was seen
             key = lost.write.pair.invoke.value[0]
@@ -126,7 +126,7 @@ def _attempt(sent: Pair) -> str:
 
 
 def _answer(sent: Pair) -> str:
-    return f"reply: {answer(sent)}" if is_answered(sent) else "no reply"
+    return f"reply: {describe_reply(sent)}" if is_answered(sent) else "no reply"
 
 
 def _verdict(

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.application.checking.checks import Judgement
+from harness.application.checking.checks import Analyzer
 from harness.application.checking.operations import by_database
 from harness.checkers.verdict import Verdict, worst
 from harness.errors import UsageError
@@ -171,7 +171,7 @@ def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, coun
     reads = {"l": ["LRANGE", "l", "0", "-1"], "z": ["SMEMBERS", "z"], "h": ["HGETALL", "h"]}
     served.run(len(keys), lambda rng, i: reads.get(keys[i], ["GET", keys[i]]))
     recorded = served.recorded()
-    found = Judgement(RecordedCommands.of("redis 7.0.15")).of(recorded).found
+    found = Analyzer(RecordedCommands.of("redis 7.0.15")).of(recorded).found
     assert sorted(each.write.pair.value[1][0] for each in found.lost) == sorted(lost)
     assert not found.wrong
     verdict = application().claims()["kept-writes"].check(recorded)
@@ -268,7 +268,7 @@ def test_databases_have_keys_of_their_own() -> None:
     found = by_database(recorded.pairs, RecordedCommands())
     keys = {database: {k for op in its for k in op.keys} for database, its in found.items()}
     assert keys == {"0": {b"a", b"1"}, "1": {b"a", b"b"}}
-    assert Judgement(RecordedCommands()).of(recorded).found.count == 0
+    assert Analyzer(RecordedCommands()).of(recorded).found.count == 0
 
 
 @pytest.mark.parametrize("between", [["SET", "a", "2"], ["DEL", "a"], ["FLUSHDB"]])
@@ -277,7 +277,7 @@ def test_a_loss_without_a_failover_is_only_of_the_last_value(between: list[str])
     recorded = sent(
         (["SET", "a", "1"], "OK"), (between, reply), (["SET", "a", "3"], "OK"), (["GET", "a"], None)
     )  # fmt: skip
-    found = Judgement(RecordedCommands()).of(recorded).found
+    found = Analyzer(RecordedCommands()).of(recorded).found
     assert [[*each.write.value[0]] for each in found.lost] == [["SET", "a", "3"]]
 
 
@@ -296,8 +296,8 @@ def test_commands_of_a_queue_are_told_apart_by_their_replies() -> None:
     history = History(
         Op(n, n * MS, kind, process, "write", value) for n, (kind, process, value) in enumerate(ops)
     )
-    judgement = Judgement(RecordedCommands()).of(Recorded(history))
-    assert (judgement.found.count, judgement.found.searched) == (0, 0)
+    analyzer = Analyzer(RecordedCommands()).of(Recorded(history))
+    assert (analyzer.found.count, analyzer.found.searched) == (0, 0)
 
 
 @pytest.mark.parametrize(("server", "valid"), [("redis 7.0.15", False), ("redis 7.4.0", True)])
@@ -354,7 +354,7 @@ def counted(rng: random.Random, number: int) -> list[Any]:
 def test_a_right_count_of_keys_is_never_accused(seed: int, clients: int, unheard: float) -> None:
     served = Served(random.Random(seed), clients=clients, unheard=unheard)
     served.run(150, counted)
-    assert Judgement(RecordedCommands()).of(served.recorded()).found.count == 0
+    assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
 
 
 def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
@@ -366,5 +366,5 @@ def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
     served.run(7, lambda rng, i: ["GET", f"k{i}"] if i < 6 else ["LLEN", "l"])
     served.lie = lambda words, reply: reply + 1
     served.run(1, lambda rng, i: ["DBSIZE"])
-    found = Judgement(RecordedCommands()).of(served.recorded()).found
+    found = Analyzer(RecordedCommands()).of(served.recorded()).found
     assert [op.value[0] for op in found.wrong] == [("DBSIZE",)]

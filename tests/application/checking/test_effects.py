@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.application.checking.checks import Judgement
+from harness.application.checking.checks import Analyzer
 from harness.application.checking.failovers import Failovers
 from harness.application.checking.operations import by_database
 from harness.history import events
@@ -90,7 +90,7 @@ def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) 
     served.run(len(READS), lambda rng, i: READS[i])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.doubts
+    assert not explained.unexplained
     named = [operations.index(each.write) - kept for each in explained.lost]
     assert bool(named) == (shown(before, []) != shown(before, after))
     for i in named:
@@ -109,7 +109,7 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
         served.go_back(served.state, node)
         served.run(25, lambda rng, i: command(rng, i + 1))
     served.run(len(READS), lambda rng, i: READS[i])
-    assert Judgement(RecordedCommands()).of(served.recorded()).found.count == 0
+    assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int
         history.append(Op(len(history), (ms + 1) * MS, "ok", process, f, done, node=node))
     changes = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
     history += events.operations(changes, None, len(history), 60_000 * MS)
-    found = Judgement(RecordedCommands()).of(Recorded(history)).found
+    found = Analyzer(RecordedCommands()).of(Recorded(history)).found
     assert not found.wrong
     return sorted((each.write.value[2], each.shown.value[2]) for each in found.lost)
 

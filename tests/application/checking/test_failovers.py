@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from harness.application.checking.checks import Judgement
+from harness.application.checking.checks import Analyzer
 from harness.application.checking.failovers import Failovers, terms_of
 from harness.application.checking.operations import by_database
 from harness.history import events
@@ -74,7 +74,7 @@ def test_several_failovers_lose_what_is_named_and_nothing_else(
         served.go_back(served.state, served.node)
     reads = [["LRANGE", "q", "0", "-1"], ["GET", "n"]]
     served.run(2, lambda rng, i: reads[i])
-    found = Judgement(RecordedCommands()).of(with_primaries(served, changes)).found
+    found = Analyzer(RecordedCommands()).of(with_primaries(served, changes)).found
     named = [(each.write.pair.done.time, list(each.write.pair.value[1][0])) for each in found.lost]
     assert not found.wrong
     assert not found.undecided
@@ -86,7 +86,7 @@ def test_thousands_of_lost_keys_take_no_search_each() -> None:
     lost = failed_over(served, unique, 2000)
     keys = sorted({op.value[1][0][1] for op in served.history} - {"l", "z", "h"})
     served.run(len(keys), lambda rng, i: ["GET", keys[i]])
-    found = Judgement(RecordedCommands()).of(served.recorded()).found
+    found = Analyzer(RecordedCommands()).of(served.recorded()).found
     assert len(found.lost) == sum(words[0] == "SET" for _, words in lost)
     assert found.searched < 1000
 
@@ -130,7 +130,7 @@ def test_a_node_that_was_replaced_answers_with_old_values(
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    found = Judgement(RecordedCommands()).of(Recorded(History(ops))).found
+    found = Analyzer(RecordedCommands()).of(Recorded(History(ops))).found
     assert (found.count == 0) is valid
     assert len(found.stale) == (not valid)
 
@@ -158,7 +158,7 @@ def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[st
     explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
     shown = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
     assert len(explained.lost) == len(shown)
-    assert not explained.doubts
+    assert not explained.unexplained
 
 
 def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
@@ -184,7 +184,7 @@ def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
     (operations,) = by_database(Recorded(History(ops)).pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (9 * MS, "s1", "n2")]
     explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.doubts
+    assert not explained.unexplained
     assert not explained.lost
 
 
@@ -207,7 +207,7 @@ def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
         history.append(Op(len(history), (ms + 1) * MS, "ok", 1, f, [key, answered], node=node))
     changes = Primaries(changes=[(0, "s1", "n1"), (2000 * MS, "s1", "n2")])
     history += events.operations(changes, None, len(history), 3000 * MS)
-    found = Judgement(RecordedCommands()).of(Recorded(history)).found
+    found = Analyzer(RecordedCommands()).of(Recorded(history)).found
     assert sorted((each.write.value[0], each.write.value[1]) for each in found.lost) == [
         (("INCR", "a"), 4), (("INCR", "b"), 1)
     ]  # fmt: skip
@@ -242,7 +242,7 @@ def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty()
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
     assert len(explained.lost) == 6
-    assert not explained.doubts
+    assert not explained.unexplained
 
 
 def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
@@ -257,7 +257,7 @@ def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
         served.run(len(commands), lambda rng, i, its=commands: its[i])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.doubts
+    assert not explained.unexplained
     return sorted([*each.write.value[0]] for each in explained.lost)
 
 
@@ -298,4 +298,4 @@ def test_a_write_that_changed_something_after_all_is_lost() -> None:
 def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
     monkeypatch.delattr(Failovers, "explain")
     recorded = sent((["INCR", "a"], 1), (["INCR", "a"], 3))
-    assert len(Judgement(RecordedCommands()).of(recorded).found.wrong) == 1
+    assert len(Analyzer(RecordedCommands()).of(recorded).found.wrong) == 1

@@ -94,7 +94,7 @@ def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
     replay = Replay(model, model.keyspace(), searches=False)
     (operations,) = by_database(history(*commands).pairs, model).values()
     replay.run(operations)
-    assert not replay.doubts
+    assert not replay.unexplained
 
 
 def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> None:

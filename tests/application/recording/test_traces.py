@@ -296,4 +296,4 @@ def test_random_scripts_never_contradict_the_model(tmp_path, seed, observed):
     widen(operations, model, ())
     replay = Replay(model, model.keyspace())
     replay.run(operations)
-    assert not replay.doubts
+    assert not replay.unexplained

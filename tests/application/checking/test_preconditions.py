@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.application.checking.preconditions import questions
+from harness.application.checking.preconditions import preconditions
 from targets.engine.model_recorded import RecordedCommands
 
 COMMANDS = st.sampled_from(
@@ -30,6 +30,6 @@ def test_a_question_is_answered_as_an_execution_would_be(
     keyspace = RecordedCommands().keyspace()
     for words in done:
         keyspace.execute("write", (words, None, 0, 1), False)
-    reads = questions("write", asked, reply)
+    reads = preconditions("write", asked, reply)
     told = any(executed(keyspace, "read", *each) for each in reads)
     assert not reads or told is executed(keyspace, "write", asked, reply)
