@@ -93,7 +93,7 @@ def test_an_application_ends_with_what_it_has_started(tmp_path: Path, exits: boo
 def test_an_application_gets_no_address_of_another_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (Path(__file__).parents[1] / "docs" / "applications.md").read_text()
+    page = (Path(__file__).parents[1] / "docs" / "application-reference.md").read_text()
     told = set(re.findall(r"`(REDIS_\w+)`", page))
     assert len(told) > 8
     for name in {*told, *LEADING}:
