@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from pathlib import Path
@@ -9,12 +10,21 @@ from pathlib import Path
 import pytest
 
 import harness
+from harness import campaign
+from harness.application.running.phase import apply, environment_of
+from harness.application.running.program import Program
+from harness.application.running.traffic import recorded
+from harness.application.running.variables import variables
 from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
 from harness.history.record import Plan, PlannedFault, Results
+from harness.inputs.addresses import joined
 from harness.results import Run
+from harness.running.context import RunContext
+from harness.running.phases import APPLICATION
 from harness.spec import Spec
+from harness.testing.attended import Attended
 from tests.conftest import require
 
 pytestmark = pytest.mark.real
@@ -23,23 +33,48 @@ TESTS = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} 
 
 
 def day(
-    folder: Path, monkeypatch, seconds: float, *, shop: str = TESTS, plan=None, **options
+    folder: Path, monkeypatch, seconds: float, *, plan=None, phases=None, **options
 ) -> tuple[Results, Run]:
     """Run a shop for a day of so many seconds."""
     monkeypatch.setenv("SHOP_DAY_S", str(seconds))
     monkeypatch.setenv("COLUMNS", "200")  # else pytest cuts the line that says what was missed
-    spec = Spec(application=shop, time_limit_s=90, **options)
+    spec = Spec(**{"application": TESTS, "time_limit_s": 90, **options})
     run = harness.plan_run(folder, "shop")
-    return harness.run(spec, run, plan=plan), run
+    return campaign.run(spec, run, plan=plan, phases=phases), run
+
+
+async def lose_all_orders(run: RunContext) -> None:
+    """Run the shop on a partitioned primary, and kill that node after the failover.
+
+    The shop knows only the Sentinel on the primary's host, which cannot learn of the failover.
+    Without the kill, the Sentinels could elect the old primary again before it drops its data.
+    """
+    env = environment_of(run)
+    async with recorded(run, env):
+        database = Attended(run, env)
+        (old,) = run.target.topology().primaries
+        await database.inject(f"partition {old}", {}, None)
+        (sentinel,) = (name for name, host in run.env.processes.items() if host == old != name)
+        known = {"REDIS_SENTINELS": joined([env.public_address(sentinel)])}
+        log = run.folder.path / "logs" / "application.log"
+        shop = Program(
+            run.spec.application, log, variables(env, run.target, known),
+            lambda pid, guard: env.guard_group(pid, guard=guard),
+        )  # fmt: skip
+        await shop.run()
+        while old in run.target.topology().primaries:
+            await asyncio.sleep(0.05)
+        await database.inject(f"kill {old}", {}, None)
+        await database.heal()
+        database.record()
 
 
 def losing_day(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
-    """Return `kept-writes` of a day on which Sentinels replace a primary that takes orders."""
-    partition = PlannedFault(at_s=1, fault="partition-primary", until_s=7)
-    results, run = day(folder, monkeypatch, 7, shop=shop, seed=1, target="sentinel",
-                       plan=Plan(faults=(partition,)))  # fmt: skip
-    logs = [log.read_text() for log in run.path.glob("logs/**/*.log")]
-    assert any("+switch-master" in log for log in logs), "the Sentinels did not fail over"
+    """Return `kept-writes` of a day whose orders are all lost after the shop has closed."""
+    phases = [lose_all_orders if phase is apply else phase for phase in APPLICATION]
+    results, _ = day(
+        folder, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
+    )
     return results.claims["kept-writes"]
 
 
@@ -56,7 +91,6 @@ def test_all_that_the_shop_says_is_judged_and_valid(tmp_path: Path, monkeypatch)
 
 
 def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
-    """The shop itself may have looked before they were gone."""
     kept = losing_day(tmp_path, monkeypatch)
     assert kept.valid is False, kept.why
     assert any("HSET order:{" in each["sentence"] for each in kept.evidence["findings"]), kept.why
