@@ -111,6 +111,8 @@ def encode(reply: Any, protocol: int = 2) -> bytes:
         return b"$-1\r\n" if protocol == 2 else b"_\r\n"
     encoder = _ENCODERS.get(type(reply))
     if encoder is None:
+        if isinstance(reply, Error):
+            return _error(reply, protocol)
         raise TypeError(f"a {type(reply).__name__} can't be encoded as a reply")
     return encoder(reply, protocol)
 
@@ -199,7 +201,6 @@ _ENCODERS: dict[type, Callable[[Any, int], bytes]] = {
     Simple: _simple,
     list: _array,
     Error: _error,
-    BadSyntax: _error,
     bool: _bool,
     Double: _double,
     Formatted: _formatted,

@@ -9,7 +9,7 @@ import pytest
 from targets.engine.parsing import integer
 from targets.engine.protocol import Context, Digestible, Engine, PlainStrings, Restorable
 from targets.engine.python import PythonEngine
-from targets.engine.resp import BadSyntax, Error
+from targets.engine.resp import BadSyntax, ConflictingOptions, Error, RefusedInScript, encode
 from targets.engine.table import Table, find, merged, unknown
 
 NOW = 1_700_000_000_000
@@ -97,6 +97,11 @@ def test_errors_carry_their_code() -> None:
     engine = PythonEngine()
     assert isinstance(engine.execute(words("SET a 1 NONSENSE"), context()).reply, BadSyntax)
     assert BadSyntax().code == "ERR"
+
+
+@pytest.mark.parametrize("kind", [Error, BadSyntax, ConflictingOptions, RefusedInScript])
+def test_every_kind_of_error_can_be_encoded(kind):
+    assert encode([kind("ERR no")]) == b"*1\r\n-ERR no\r\n"
     with pytest.raises(Error, match="ERR value is not an integer"):
         integer(b"+1")
 
