@@ -6,7 +6,8 @@ Such a call has `#<n>` after its SHA-1 or function name, as in `FCALL order#7 1 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -14,6 +15,8 @@ import msgspec
 CALLING: Final = frozenset({"EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO"})
 LIBRARIES_DATABASE: Final = -1  # libraries belong to no database, and survive FLUSHALL
 LIBRARIES_KEY: Final = b"(functions)"  # the pseudo key that holds them
+# Precedes the error of a call whose outcome is unknown for this reason.
+AMBIGUOUS_ERROR: Final = "an error that may be a refusal or the script's own"
 
 
 class ScriptCall(msgspec.Struct, omit_defaults=True, gc=False):
@@ -48,6 +51,15 @@ def call_number(command: Sequence[Any]) -> int | None:
         return None
     _, mark, number = command[1].rpartition("#")
     return int(number) if mark and number.isdecimal() else None
+
+
+def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes]) -> bool:
+    """Return whether one of a script's strings or arguments begins with an error code, so that an
+    error with that code may be the script's own."""
+    word = rb"-?%b\b" % re.escape(code)
+    return any(re.search(rb"""["'\[]""" + word, source) for source in sources) or any(
+        re.match(word, argument) for argument in arguments
+    )
 
 
 def as_sent(words: Sequence[Any]) -> Sequence[Any]:

@@ -13,7 +13,7 @@ recording began, and those that a command changes which this engine lacks.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
@@ -79,6 +79,18 @@ class Copy(NamedTuple):
     unknown: bool
 
 
+class ScriptRun(NamedTuple):
+    """The last execution of a script call in a keyspace.
+
+    Attributes:
+        commands: The commands that it is known to have executed.
+        is_partial: It was not interpreted to its end, so its commands' results are unchecked.
+    """
+
+    commands: Sequence[Command]
+    is_partial: bool
+
+
 class Keyspace:
     """`state`: the keys and their values; `unknown`: those that may hold anything. `watches`: the
     keys of each WATCH, by its number; `broken`: those of which a key has changed since. `written`:
@@ -105,8 +117,9 @@ class Keyspace:
         self.used: dict[bytes, Copy] = {}
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # the commands of which some reply was not compared
-        # By key: the script calls that read and replaced it after their interpretation had stopped.
-        self.rewritten: dict[bytes, set[Any]] = {}
+        self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
+        # If this is a list, it receives the keys and results of the commands of partial scripts.
+        self.unchecked_results: list[tuple[Sequence[bytes], str | None]] | None = None
         self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
         self.lapsed = 0
         self.clustered = False

@@ -68,7 +68,7 @@ class Interpretation(Call):
         unordered: The command whose reply the script returns, if the server chooses its order.
         informed: The script has seen data, so a difference from the recording is one in the data.
         diverged: The script has issued a command that the trace does not have at that position.
-        executed: The number of commands that were executed.
+        executed: The commands that were executed.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class Interpretation(Call):
         self.reply: Any = None
         self.unordered: Command | None = None
         self.informed = self.diverged = False
-        self.executed = 0
+        self.executed: list[Command] = []
         self._keyspace, self._program, self._trace, self._times = keyspace, program, trace, times
         self._source = analysed(program.text)
         self._note_use = note_use
@@ -110,7 +110,7 @@ class Interpretation(Call):
         finally:
             interpreter.on_unspecified = None
         if self.stopped is None and self._trace is not None:
-            self.diverged = self.executed < len(self._trace)
+            self.diverged = len(self.executed) < len(self._trace)
 
     def writable(self, declared: Sequence[bytes]) -> set[bytes] | None:
         """Return the keys that the rest of the script may write; None if it may write any."""
@@ -130,7 +130,8 @@ class Interpretation(Call):
             if None in command:
                 self._keyspace.forget(keys, self.stopped or "")
             else:
-                self._keyspace.apply(tuple(each or b"" for each in command), self._times)
+                self.executed.append(tuple(each or b"" for each in command))
+                self._keyspace.apply(self.executed[-1], self._times)
         self._next_site = len(source.sites)
 
     def _stop(self, reason: str) -> None:
@@ -147,12 +148,12 @@ class Interpretation(Call):
             self._stop(f"{command[0].decode('latin-1').upper()} in a script")
             return _STOPPED
         if self._trace is not None:
-            if not _is_same(command, self._trace[self.executed : self.executed + 1]):
+            if not self._is_next_in_trace(command):
                 self.diverged = bool(keys)  # MONITOR omits some commands without keys
                 self._stop("a difference from the trace")
                 return _STOPPED
-            command = self._trace[self.executed]
-        self.executed += 1
+            command = self._trace[len(self.executed)]
+        self.executed.append(command)
         if number is not None:
             self._next_site = number + 1
         site = _UNKNOWN_SITE if number is None else self._source.sites[number]
@@ -167,8 +168,11 @@ class Interpretation(Call):
             return True
         if self._trace is None:
             return self._failed and b"no-writes" in self._program.text
-        is_traced = _is_same(command, self._trace[self.executed : self.executed + 1])
-        return not is_traced and b"no-writes" in self._program.text
+        return not self._is_next_in_trace(command) and b"no-writes" in self._program.text
+
+    def _is_next_in_trace(self, command: Command) -> bool:
+        position = len(self.executed)
+        return _is_same(command, (self._trace or ())[position : position + 1])
 
     def _execute(
         self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site

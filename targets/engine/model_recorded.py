@@ -40,7 +40,7 @@ from targets.engine.model_waits import alone, served
 from targets.engine.resp import Error
 from targets.engine.state import State
 from targets.engine.table import find, merged
-from targets.engine.values import Library
+from targets.engine.values import Hash, Library, Stream, Value
 from targets.engine.version import REFERENCE, Version, names_version, unjudged, version_named
 from targets.engine.words import bytes_of
 
@@ -286,6 +286,14 @@ class RecordedCommands:
             return None
         return differences(before.value, after.value, (before.end, after.end))
 
+    def values_differ(self, first: Copy, second: Copy) -> bool:
+        """Return whether a read of the value alone distinguishes two copies of a key."""
+        return _content(first.value) != _content(second.value)
+
+    def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
+        """Return a command of a history as the server received it."""
+        return encoded(words)
+
     def is_open(self, state: Any) -> bool:
         """Return whether some keys may hold anything in a state."""
         states: Iterable[Any] = state.states if isinstance(state, AnyOf) else (state,)
@@ -359,6 +367,15 @@ class RecordedCommands:
             tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
             tuple(sorted(keyspace.broken)),
         )
+
+
+def _content(value: Value | None) -> object:
+    """Return a value without its field TTLs and consumer groups, for comparison."""
+    if isinstance(value, Hash):
+        return Hash, dict(value)
+    if isinstance(value, Stream):
+        return Stream, list(value.entries)
+    return None if value is None else Frozen(value)
 
 
 def _reply_of(words: Sequence[Any], reply: Any) -> Any:

@@ -8,20 +8,23 @@ rest can write becomes unknown.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.history.script_events import (
+    AMBIGUOUS_ERROR,
     CALLING,
     LIBRARIES_KEY,
     ScriptCall,
     call_number,
     decoded_call,
+    may_raise,
 )
 from targets.engine.lua_source import analysed
-from targets.engine.model_keyspace import FLUSHES, Keyspace, Times, decoded, encoded
+from targets.engine.model_keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded, encoded
 from targets.engine.model_lua import Interpretation, Program, Table, keys_named, writable
 from targets.engine.model_replies import as_today, is_error
+from targets.engine.model_script_results import predicted_results
 from targets.engine.model_transfers import TRANSFERRING, Transfers
 from targets.engine.resp import Command
 from targets.engine.table import find
@@ -35,12 +38,6 @@ _REFUSED: Final = frozenset(
     {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
      "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
 )  # fmt: skip
-_READING_PARTS: Final = frozenset(b"HGET HMGET ZMSCORE ZSCORE".split())
-_READING_ALL: Final = frozenset(
-    b"GET GETDEL GETEX GETRANGE GETSET HGETALL HVALS LINDEX LRANGE MGET ZRANGE ZRANGEBYSCORE "
-    b"ZREVRANGE".split()
-)
-_REPLACING: Final = frozenset(b"HMSET HSET LSET MSET PSETEX SET SETEX SETRANGE ZADD".split())
 _DELETED: Final = b"deleted"  # in place of a library's SHA-1
 _OTHERS: Final = b"*"  # in place of a name: the libraries that are not listed
 
@@ -127,21 +124,30 @@ class ScriptedKeyspace(Keyspace):
             return super().run(words, seen, known, times)
         command = encoded(words)
         declared = keys_named(find(self.programs.table, command), command)
-        if declared is None or (is_error(seen) and seen[0][1] in _REFUSED):
-            return True
         trace, program = self.programs.trace(words), self.programs.program(words)
+        if declared is None or self._was_refused(command, seen, trace, program):
+            return True
         self._named = declared if trace is None else trace.keys
+        before = None if self.unchecked_results is None else self._copy_of(self._named)
         done = None
         if program is not None and not (trace and trace.shortened):
             done = Interpretation(self, program, trace and trace.commands, times, self.note_use)
             done.interpret(command, failed=is_error(seen))
-            if self._contradicts(done, words, seen, known, traced=trace is not None):
-                return False
+            if trace and len(done.executed) == len(trace.commands) and _may_be_aborted(seen):
+                done.diverged = False  # the server may have refused the next command
+        is_partial = done is None or done.stopped is not None or done.diverged
+        executed = trace.commands if trace else done.executed if done else ()
+        self.script_runs[words, times] = ScriptRun(executed, is_partial)
+        if done and self._contradicts(done, words, seen, known, traced=trace is not None):
+            return False
+        if is_partial and before is not None and self.unchecked_results is not None:
+            self.unchecked_results += (
+                predicted_results(before, trace.commands, program and program.text, times[0])
+                if trace
+                else [([*declared, *self.used], None)]
+            )
         if trace is not None:
-            first = done.executed if done else 0
-            for key in _read_and_replaced(trace.commands[first:]):
-                self.rewritten.setdefault(key, set()).add(words[1])
-            self._apply_trace(trace, first, times)
+            self._apply_trace(trace, len(done.executed) if done else 0, times)
         elif name.endswith("_RO"):
             pass
         elif done is None:
@@ -151,6 +157,30 @@ class ScriptedKeyspace(Keyspace):
                 done.finish_unconditional(declared)
             self._give_up(done.writable(declared), done.stopped)
         return True
+
+    def _was_refused(
+        self, command: Command, seen: Any, trace: Trace | None, program: Program | None
+    ) -> bool:
+        """Return whether a script's error shows that it wrote nothing. A script can also return
+        such an error itself."""
+        if not is_error(seen) or seen[0][1] not in _REFUSED:
+            return False
+        if trace is not None:
+            entries = (find(self.programs.table, each) for each in trace.commands)
+            return not any(entry is not None and entry.write for entry in entries)
+        if program is None or not may_raise(seen[0][1].encode(), [program.text], command[3:]):
+            return True
+        declared = keys_named(find(self.programs.table, command), command) or ()
+        if not command[0].upper().endswith(b"_RO"):
+            self._named = declared
+            keys = writable(analysed(program.text), 0, self.programs.table, declared)
+            self._give_up(keys, AMBIGUOUS_ERROR)
+        return True
+
+    def _copy_of(self, keys: Iterable[bytes]) -> Keyspace:
+        copy = Keyspace(self.state.version, self.slack_ms)
+        copy.put_back({key: self.copy(key) for key in keys})
+        return copy
 
     def _contradicts(
         self, done: Interpretation, words: Any, seen: Any, known: bool, *, traced: bool
@@ -217,19 +247,9 @@ class ScriptedKeyspace(Keyspace):
         return True
 
 
-def _read_and_replaced(commands: Sequence[Command]) -> Iterator[bytes]:
-    """Yield the keys of which some commands read a part and then replace it. The new value may be
-    computed from the old one, so it can carry a lost write's absence without contradicting it."""
-    read: dict[bytes, set[bytes | None]] = {}  # the fields or members; None stands for all
-    for command in commands:
-        name, arguments = command[0].upper(), command[2:]
-        for key in command[1:] if name in (b"MGET", b"MSET") else command[1:2]:
-            if name in _READING_PARTS:
-                read.setdefault(key, set()).update(arguments)
-            elif name in _READING_ALL:
-                read.setdefault(key, set()).add(None)
-            elif name in _REPLACING and not read.get(key, set()).isdisjoint([None, *arguments]):
-                yield key
+def _may_be_aborted(seen: Any) -> bool:
+    """Return whether a reply is an error with which a server may end a script between commands."""
+    return is_error(seen) and (seen[0][1] == "ERR" or seen[0][1] in _REFUSED)
 
 
 def _lists(libraries: Mapping[bytes, bytes], reply: Sequence[bytes]) -> bool:

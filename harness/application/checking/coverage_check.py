@@ -29,7 +29,7 @@ class EnoughWritesChecked:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
-        coverage, unchecked = analysis.coverage, analysis.coverage.unchecked()
+        coverage, unchecked = analysis.coverage, analysis.coverage.unchecked(analysis.found.lost)
         at_risk = [each for each in unchecked if each.at_risk]
         total, missed = coverage.writes + analysis.verified.writes, _writes(unchecked)
         not_checked = [*_not_checked(recorded, coverage)]

@@ -28,7 +28,9 @@ class Keyspace(Protocol):
     has_unnamed_keys: bool
     unbounded: bool
     skipped: set[str]  # the commands of which some reply was not compared
-    rewritten: dict[bytes, set[Any]]  # by key: the ids of uninterpreted calls that replaced it
+    script_runs: dict[Any, Any]  # (commands, is_partial), by a call's arguments and times
+    # If this is a list, it receives the keys and results of the commands of partial scripts.
+    unchecked_results: list[tuple[Sequence[bytes], str | None]] | None
     expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
     @property
@@ -193,6 +195,14 @@ class ServerModel(Model, Protocol):
         """Return for each part of a key in which two copies differ by how many elements, or (what
         it was, what it is); None if nobody knows what the key holds. The part None is the order of
         elements, if that alone differs."""
+        ...
+
+    def values_differ(self, first: Any, second: Any) -> bool:
+        """Return whether a read of the value alone distinguishes two copies of a key."""
+        ...
+
+    def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
+        """Return a command of a history as the server received it."""
         ...
 
     def width(self, state: Any) -> int:

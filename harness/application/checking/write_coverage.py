@@ -14,9 +14,11 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.application.checking.effects import overwrites
+from harness.application.checking.effects import Lost, overwrites
+from harness.application.checking.execution import Span
 from harness.application.checking.formatting import command_name, is_error, key_text
-from harness.application.checking.invisible_writes import invisible_writes
+from harness.application.checking.hidden_losses import contains, hidden_losses
+from harness.application.checking.invisible_writes import invisible_writes, unread_metadata
 from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
@@ -24,10 +26,11 @@ from harness.application.checking.transfers import carries_data
 from harness.application.recording.values import commands_in
 from harness.checkers.write_risk import RiskWindow
 from harness.history.columns import OPEN
+from harness.history.script_events import AMBIGUOUS_ERROR
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"
-REWRITTEN: Final = "a script that read and replaced the value, and could not be interpreted"
+UNCHECKED_READ: Final = "a script that read the value and could not be interpreted to its end"
 
 
 class UncheckedWrites(msgspec.Struct, kw_only=True):
@@ -51,13 +54,23 @@ class TrackingReplay(Replay):
 
     Attributes:
         unknown_at: Why a key was unknown during an operation, by key and by the operation's call.
+        initially_unknown: The keys that may have had a value before the first operation.
     """
 
     def __init__(self, model: ServerModel, keyspace: Keyspace) -> None:
         super().__init__(model, keyspace)
         self.unknown_at: dict[bytes, dict[int, str]] = {}
         self._model, self._keyspace = model, keyspace
+        self.initially_unknown = frozenset(keyspace.unknown)
         self._existing = set(keyspace.unknown)
+        self._order: list[Done] = []
+
+    def _left(self, spans: Sequence[Span]) -> None:
+        self._order += (op for span in spans for op in span.done)
+
+    def order(self) -> list[Done]:
+        """Return the executed operations in the order of their execution."""
+        return [*self._order, *(op for span in self._state.spans for op in span.done)]
 
     def _replayed(self, op: Done) -> None:
         unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._state
@@ -83,10 +96,26 @@ class TrackingReplay(Replay):
         """The commands of which the model did not compare some reply."""
         return self._keyspace.skipped
 
-    @property
-    def rewritten(self) -> Mapping[bytes, Container[Any]]:
-        """By key, the script calls that read and replaced it without being interpreted."""
-        return self._keyspace.rewritten
+    def is_partial(self, op: Done) -> bool:
+        """Return whether an operation has a script that was not interpreted to its end."""
+        return op.is_scripted and any(run and run[1] for _, run in self._script_runs(op))
+
+    def commands_of(self, op: Done) -> list[Sequence[bytes]]:
+        """Return the commands of an operation, with the known commands of each script in place of
+        its call."""
+        encoded = self._model.encoded
+        if not op.is_scripted:
+            return [*map(encoded, commands_in(op.value[0]))]
+        runs = self._script_runs(op)
+        return [each for words, run in runs for each in (run[0] if run else [encoded(words)])]
+
+    def _script_runs(self, op: Done) -> list[tuple[Any, Any]]:
+        runs, times = self._keyspace.script_runs, tuple(op.value[2:])
+        return [(words, runs.get((words, times))) for words in commands_in(op.value[0])]
+
+    def exists(self, key: bytes) -> bool:
+        """Return whether a key exists at the end, or may exist."""
+        return bool(self._keyspace.lifetime(key))
 
     def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
         """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
@@ -132,7 +161,8 @@ class WriteCoverage:
         self._model, self._windows = model, windows
         self._last_risk = max((window.visible_at for window in windows), default=0)
         self._visible_at: dict[Hashable, int | None] = {}  # of every write; None if not at risk
-        self._unchecked: dict[Hashable, tuple[str, str, list[bytes]]] = {}  # command, reason, keys
+        self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}  # command, reason, keys
+        self._identities: dict[int, Hashable] = {}  # of the unchecked writes, by call
 
     @property
     def writes(self) -> int:
@@ -142,12 +172,17 @@ class WriteCoverage:
     def writes_at_risk(self) -> int:
         return sum(time is not None for time in self._visible_at.values())
 
-    def unchecked(self) -> list[UncheckedWrites]:
-        """Return the unchecked writes: those at risk first, then the most frequent commands."""
-        groups: dict[tuple[str, str, bool], list[list[bytes]]] = {}
+    def unchecked(self, lost: Iterable[Lost] = ()) -> list[UncheckedWrites]:
+        """Return the unchecked writes: those at risk first, then the most frequent commands. A
+        write that was found `lost` on a key is checked on that key."""
+        lost_keys: dict[Hashable, set[bytes]] = {}
+        for each in lost:
+            lost_keys.setdefault(self._identities.get(each.write.call), set()).update(each.keys)
+        groups: dict[tuple[str, str, bool], list[set[bytes]]] = {}
         for identity, (command, reason, keys) in self._unchecked.items():
-            at_risk = self._visible_at[identity] is not None
-            groups.setdefault((command, reason, at_risk), []).append(keys)
+            if identity not in lost_keys or not keys <= lost_keys[identity]:
+                group = command, reason, self._visible_at[identity] is not None
+                groups.setdefault(group, []).append(keys - lost_keys.get(identity, set()))
         found = [
             UncheckedWrites(
                 command=command, reason=reason, at_risk=at_risk, writes=len(writes),
@@ -161,25 +196,37 @@ class WriteCoverage:
         """Count the operations on one database after they were replayed."""
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
         writes = dict(_identities(filter(_is_acknowledged_write, answered)))
+        visible_at = {op: self._loss_visible_at(op) for op in writes}
         for op, identity in writes.items():
-            self._visible_at[identity] = self._loss_visible_at(op)
+            self._visible_at[identity] = visible_at[op]
             if op.f == "other" and not op.keys:
-                self._unchecked.setdefault(identity, (name := command_name(op.pair), name, []))
+                self._note(op, identity, command_name(op.pair), ())
         written = {key for op in writes for key in op.keys}
         self.written_keys += len(written & replay.written)
         listed_at = max((op.pair.invoke.time for op in answered if _lists_all(op)), default=-1)
+        keys, commands = set[bytes](), _CommandsByKey(self._model, replay)
         for key, history in _since_last_flush(answered, written).items():
             unknown_at = replay.unknown_at.get(key, {})
             is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
-            found = self._unchecked_on(key, history, unknown_at, listed_at if is_listed else -1)
-            reasons = dict(found) | dict(invisible_writes(history))
-            if rewriting := replay.rewritten.get(key):
-                reasons |= dict.fromkeys(self._hidden(key, history, rewriting), REWRITTEN)
+            executed = [(op, commands.of(op, key)) for op in history]
+            reasons: dict[Done, str] = {}
+            if self._windows and replay.exists(key):
+                reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
+            read_at = listed_at if is_listed else -1
+            reasons.update(self._unchecked_on(key, history, unknown_at, read_at))
+            reasons.update(invisible_writes(executed))
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
-                self._unchecked.setdefault(writes[op], (command_name(op.pair), reason, []))
-                self._unchecked[writes[op]][2].append(key)
+                self._note(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
+            keys.update([key] if unchecked else ())
+        for op, hidden in self._hidden_losses(writes, replay).items():
+            self._note(op, writes[op], UNCHECKED_READ, hidden)
+            self.unchecked_keys.update(UNCHECKED_READ for _ in hidden - keys)
+            keys |= hidden
+        for op in filter(_has_ambiguous_error, operations):
+            self._visible_at[op.call] = self._loss_visible_at(op)
+            self._note(op, op.call, AMBIGUOUS_ERROR, op.keys)
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
         self.untraced_calls += sum(
             op.f == "script" and self._model.trace_of(op.value[0]) is None for op in answered
@@ -188,6 +235,12 @@ class WriteCoverage:
         self.unchecked_replies.update(
             command_name(op.pair) for op in answered if op.call in calls and op.is_read
         )
+
+    def _note(self, write: Done, identity: Hashable, reason: str, keys: Iterable[bytes]) -> None:
+        """Count a write as unchecked on some keys. It keeps its first reason."""
+        self._identities[write.call] = identity
+        first = command_name(write.pair), reason, set[bytes]()
+        self._unchecked.setdefault(identity, first)[2].update(keys)
 
     def _loss_visible_at(self, write: Done) -> int | None:
         """Return from when a read shows whether a write survived; None if it was not at risk."""
@@ -202,30 +255,20 @@ class WriteCoverage:
         ]
         return max(times, default=None)
 
-    def _hidden(self, key: bytes, history: Sequence[Done], calls: Container[Any]) -> Iterator[Done]:
-        """Yield the writes at risk whose key one of the script `calls` replaced after the fault,
-        before any read.
-
-        The script's trace gives the key's new value, which fits every later read, whether the
-        script computed it with or without these writes.
-        """
-        at_risk: dict[int, list[Done]] = {}  # by the time from which their loss is visible
-        read_at: dict[str | None, int] = {}  # by node: the start of its last read
-        for op in history:
-            assert op.pair.done is not None, "it was answered"
-            node = op.pair.done.node
-            if op.is_read:
-                read_at[node] = read_at.get(node, -1) if op.is_scripted else op.pair.invoke.time
-                continue
-            visible_at = self._loss_visible_at(op)
-            if any(command[1] in calls for command in commands_in(op.value[0]) if command[1:]):
-                for since in [at for at in at_risk if at <= op.pair.done.time and at != visible_at]:
-                    writes = at_risk.pop(since)
-                    yield from writes if read_at.get(node, -1) < since else ()
-            elif at_risk and overwrites(self._model, op, key):
-                at_risk.clear()
-            if visible_at is not None:
-                at_risk.setdefault(visible_at, []).append(op)
+    def _hidden_losses(
+        self, writes: Iterable[Done], replay: TrackingReplay
+    ) -> Mapping[Done, frozenset[bytes]]:
+        order = replay.order() if self._windows else []
+        partial = set(filter(replay.is_partial, order))
+        at_risk = {
+            op: windows
+            for op in (writes if partial else ())
+            if (windows := [window for window in self._windows if contains(window, op)])
+        }
+        return hidden_losses(
+            self._model, order, partial=partial, at_risk=at_risk, commands_of=replay.commands_of,
+            unknown=replay.initially_unknown,
+        )  # fmt: skip
 
     def _unchecked_on(
         self, key: bytes, history: Sequence[Done], unknown_at: Mapping[int, str], read_at: int
@@ -252,6 +295,31 @@ class WriteCoverage:
                 yield op, cause or NO_FINAL_READ
             if overwrites(self._model, op, key):
                 return
+
+
+class _CommandsByKey:
+    """Finds the commands that operations, and their scripts, executed on a key."""
+
+    def __init__(self, model: ServerModel, replay: TrackingReplay) -> None:
+        self._model, self._replay = model, replay
+        self._known: dict[Done, dict[bytes, list[Sequence[bytes]]]] = {}
+
+    def of(self, op: Done, key: bytes) -> Sequence[Sequence[bytes]]:
+        if len(op.keys) == 1:
+            return self._replay.commands_of(op)
+        if op not in self._known:
+            by_key = self._known[op] = {}
+            for command in self._replay.commands_of(op):
+                use = self._model.use_of(command)
+                for each in op.keys if use is None else use[1]:
+                    by_key.setdefault(each, []).append(command)
+        return self._known[op].get(key, ())
+
+
+def _has_ambiguous_error(op: Done) -> bool:
+    """Return whether the application got an error that may acknowledge a script's writes."""
+    done = op.pair.done
+    return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
 
 
 def _is_acknowledged_write(op: Done) -> bool:

@@ -31,7 +31,13 @@ from harness.application.recording.shapes import misshapen
 from harness.application.recording.values import LONG, Long, commands_in, with_long, word_of
 from harness.clients import DEFINITE_CODES, Form, outcome_of
 from harness.history.operations import NO_REPLY, OpType
-from harness.history.script_events import CALLING, LIBRARIES_DATABASE, LIBRARIES_KEY
+from harness.history.script_events import (
+    AMBIGUOUS_ERROR,
+    CALLING,
+    LIBRARIES_DATABASE,
+    LIBRARIES_KEY,
+    may_raise,
+)
 
 # Errors that are results: the server has executed the command, and the model knows them.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
@@ -132,7 +138,7 @@ class Collected:
         # Of unknown commands, the words that may be keys.
         self._odd: list[tuple[Performed, set[tuple[int, bytes]]]] = []
 
-    # --- what a session tells
+    # --- the commands of a session
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         sent = Sent(session.database, exchange.words, exchange.at)
@@ -295,8 +301,8 @@ class Collected:
         if type(reply) is dict:
             return False
         use = Use("read", (self.keys.number(sent.database, ANY),), False)
-        told = word_of(name), *map(word_of, words[1:])
-        made = _performed(use, told, session, exchange)
+        arguments = word_of(name), *map(word_of, words[1:])
+        made = _performed(use, arguments, session, exchange)
         if (wrong := misshapen(name, reply, exchange.reply)) is not None:
             self.operations.append(replace(made, type="fail", error=wrong))
             return True
@@ -386,6 +392,8 @@ class Collected:
         """Add an operation with its outcome. `kept`: which replies of a transaction count."""
         self.operations.append(made)
         made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
+        if form == "script" and made.writes and not done and exchange.reply is not None:
+            done = self._settle_script_error(made, exchange, error_of(exchange.reply) or "")
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             made.writes = made.writes and made.type == "info"  # a command that fails has no effect
             if made.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
@@ -409,6 +417,22 @@ class Collected:
                 for i, text in zip(kept, texts, strict=True)
             ]
         made.reply = self._server.reply_to(made.f, made.words, reply)
+
+    def _settle_script_error(self, made: Performed, exchange: Exchange, error: str) -> bool:
+        """Set the outcome of a script that may write and whose error looks like a refusal. Return
+        whether the error is the script's result.
+
+        A script can return any error, such as BUSY, after it has written. The error is its own if
+        its trace has a write and its source or arguments contain the error's code.
+        """
+        is_unknown_command = error.startswith(_NOT_DONE)
+        start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
+        is_own = may_raise(start, self.scripts.sources(exchange.words), exchange.words[3:])
+        if is_own and exchange.traces:
+            made.type, made.error = "ok", None
+        elif is_own or exchange.traces:
+            made.type, made.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
+        return made.type == "ok"
 
     # --- what is clear only at the end
 
@@ -531,10 +555,10 @@ def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
     reply, which is nil if it was aborted."""
     if reply is None:
         return True
-    answer = reply_of(reply)
-    if place is not None and type(answer) is list:
-        answer = answer[place] if place < len(answer) else b""
-    return answer is not None and type(answer) is not dict
+    result = reply_of(reply)
+    if place is not None and type(result) is list:
+        result = result[place] if place < len(result) else b""
+    return result is not None and type(result) is not dict
 
 
 def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
@@ -545,9 +569,6 @@ def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, s
     if error is None:
         return "ok", None, True
     code = error.partition(" ")[0]
-    is_refusal = code in _REFUSALS or error.startswith(_NOT_DONE)
-    if form == "script" and is_refusal and writes and exchange.traces:
-        return "info", error[:100], False  # the script wrote, so this may be its own error
     if error.startswith(_NOT_DONE):
         return "fail", error[:100], False
     if code in _RESULTS if form == "command" else form == "script" and code not in _REFUSALS:

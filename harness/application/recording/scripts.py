@@ -78,6 +78,16 @@ class Scripts:
         """Return the text of a script, None if it was not seen."""
         return self._texts.get(sha)
 
+    def sources(self, words: Sequence[bytes]) -> list[bytes]:
+        """Return the recorded code that a call may have executed."""
+        name = words[0].upper()
+        if name in BY_TEXT:
+            return [*words[1:2]]
+        shas: Iterable[str | None] = (word.decode("latin-1").lower() for word in words[1:2])
+        if name in FUNCTION_CALLS:
+            shas = {load.sha for load in self.loads}
+        return [self._texts[sha].encode() for sha in shas if sha in self._texts]
+
     def leaves(self, command: Sequence[Any]) -> frozenset[str] | None:
         """Return the commands by which an untraced call may use other databases than its own; None
         if its text was not recorded."""

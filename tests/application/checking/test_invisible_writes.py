@@ -6,7 +6,9 @@ import pytest
 
 from harness.application.checking.invisible_writes import invisible_writes
 from harness.application.checking.operations import by_database
+from harness.application.recording.values import commands_in
 from harness.history.operations import History
+from targets.engine.model_keyspace import encoded
 from targets.engine.model_recorded import RecordedCommands
 from targets.engine.resp import pack
 from tests.application.recording.conversation import Tape
@@ -29,4 +31,5 @@ def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
     tape.say("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
     pairs = History(list(tape.recording().operations)).pairs()
     history = by_database(pairs, RecordedCommands())["0"]
-    assert [op for op, _ in invisible_writes(history)] == history[:is_listed]
+    executed = [(op, [*map(encoded, commands_in(op.value[0]))]) for op in history]
+    assert [op for op, _ in invisible_writes(executed)] == history[:is_listed]

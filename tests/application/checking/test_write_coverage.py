@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 from collections.abc import Sequence
 from typing import Any
@@ -86,30 +85,6 @@ def test_writes_are_counted_and_not_keys() -> None:
     verdict = checked([*settings, *orders, *reads], NO_FAILOVER)["judged-keys"]
     assert verdict.valid == UNKNOWN
     assert verdict.why.startswith("10 of 19 acknowledged writes could not be checked: TS.ADD (10)")
-
-
-@pytest.mark.parametrize(
-    ("read", "write", "final", "hides"),
-    [
-        ("GET k", "SET k %d", ("GET k", "2"), True),
-        ("HGET k f", "HSET k f %d", ("HGET k f", "2"), True),
-        ("HGET k g", "HSET k f %d", ("HGET k f", "2"), False),
-        ("GET other", "SET k %d", ("GET k", "2"), False),
-    ],
-)
-@pytest.mark.parametrize("read_between", [False, True])
-def test_an_uninterpreted_script_hides_the_writes_that_it_reads_and_replaces(
-    read: str, write: str, final: tuple[str, str], hides: bool, read_between: bool
-) -> None:
-    scripts = {"a" * 40: "return redis.call('TIME')[1]"}
-    for n in (1, 2):
-        scripts[f"#{n}"] = json.dumps({"trace": [["TIME"], read.split(), (write % n).split()]})
-    sent = [(9500, f"EVALSHA {'a' * 40}#1 1 k", "1"), (15_000, f"EVALSHA {'a' * 40}#2 1 k", "1")]
-    sent += [(12_000, final[0], "1")] * read_between
-    sent += [(20_000, *final), (20_001, "GET other", None)]
-    seen = (0, TrafficSeen(connections=1, commands=1, empty=True, scripts=scripts))
-    verdict = checked([*FILLER, *sent], FAILOVER, seen)["judged-keys"]
-    assert verdict.valid == (UNKNOWN if hides and not read_between else True)
 
 
 PUSH, OPAQUE = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
