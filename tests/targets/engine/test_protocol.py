@@ -97,13 +97,13 @@ def test_errors_carry_their_code() -> None:
     engine = PythonEngine()
     assert isinstance(engine.execute(words("SET a 1 NONSENSE"), context()).reply, BadSyntax)
     assert BadSyntax().code == "ERR"
+    with pytest.raises(Error, match="ERR value is not an integer"):
+        integer(b"+1")
 
 
 @pytest.mark.parametrize("kind", [Error, BadSyntax, ConflictingOptions, RefusedInScript])
 def test_every_kind_of_error_can_be_encoded(kind):
     assert encode([kind("ERR no")]) == b"*1\r\n-ERR no\r\n"
-    with pytest.raises(Error, match="ERR value is not an integer"):
-        integer(b"+1")
 
 
 def test_tables_are_merged_and_refuse_duplicates() -> None:
