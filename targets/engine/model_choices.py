@@ -138,19 +138,6 @@ def _unless_chosen(keyspace: Keyspace, sent: Sent) -> bool:
     return keyspace.check(sent, in_any_order if sent.entry.name in SEARCHES else None)
 
 
-def _removed_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
-    """Execute ZREMRANGEBYLEX. If the scores differ, each node chooses the members for itself,
-    unless the range is unbounded, or the primary removed none and so replicated nothing."""
-    if is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state):
-        return keyspace.check(sent)
-    if sent.command[2:] == (b"-", b"+"):
-        return keyspace.check(sent._replace(command=(b"ZREMRANGEBYRANK", *sent.keys, b"0", b"-1")))
-    if sent.known and sent.seen == 0:
-        keyspace.skipped.add(sent.entry.name)
-        return True
-    return keyspace.skip(sent)
-
-
 def _bitfield(keyspace: Keyspace, sent: Sent) -> bool:
     """Execute BITFIELD. If OVERFLOW FAIL prevents all writes, the primary lengthens the string
     but its replicas do not."""
@@ -195,5 +182,4 @@ CHOICE_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
     **dict.fromkeys([*_CHOSEN, *_CHOSEN_WITH], _unless_chosen),
     "BITFIELD": _bitfield,
     "SPOP": _popped,
-    "ZREMRANGEBYLEX": _removed_by_lex,
 }
