@@ -23,6 +23,7 @@ from harness.application.checking.model import Keyspace, ServerModel
 from harness.application.checking.operations import Done
 from harness.application.checking.replay import Replay
 from harness.application.checking.transfers import carries_data
+from harness.application.recording.performed import KEYLESS
 from harness.application.recording.values import commands_in
 from harness.checkers.write_risk import RiskWindow
 from harness.history.columns import OPEN
@@ -195,7 +196,7 @@ class WriteCoverage:
     def add(self, operations: Sequence[Done], replay: TrackingReplay) -> None:
         """Count the operations on one database after they were replayed."""
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
-        writes = dict(_identities(filter(_is_acknowledged_write, answered)))
+        writes = dict(_identities(op for op in answered if self._is_write(op)))
         visible_at = {op: self._loss_visible_at(op) for op in writes}
         for op, identity in writes.items():
             self._visible_at[identity] = visible_at[op]
@@ -235,6 +236,23 @@ class WriteCoverage:
         self.unchecked_replies.update(
             command_name(op.pair) for op in answered if op.call in calls and op.is_read
         )
+
+    def _is_write(self, op: Done) -> bool:
+        """Return whether an operation is an acknowledged write. A transaction or a traced script
+        may have only reads."""
+        if not _is_acknowledged_write(op):
+            return False
+        if op.f not in ("exec", "script"):
+            return True
+        model = self._model
+        for words in commands_in(op.value[0]):
+            trace = model.trace_of(words)
+            for command in [words] if trace is None else trace:
+                encoded = model.encoded(command)
+                use = model.use_of(encoded)
+                if encoded[0].upper() not in KEYLESS if use is None else use[0]:
+                    return True
+        return False
 
     def _note(self, write: Done, identity: Hashable, reason: str, keys: Iterable[bytes]) -> None:
         """Count a write as unchecked on some keys. It keeps its first reason."""

@@ -18,6 +18,7 @@ from harness.history.recorded import Recorded
 from targets.engine.frozen import copied
 from tests.application.checking.test_checks import application
 from tests.application.recording.conversation import MS
+from tests.application.recording.test_judged import checked
 from tests.application.recording.test_traces import Server
 from tests.support.exploration import seeds
 
@@ -196,6 +197,18 @@ def test_a_script_may_write_and_return_an_error_that_looks_like_a_refusal(
 def test_an_error_that_a_script_reads_from_the_data_leaves_its_write_unchecked(tmp_path):
     call = script("$('INCR', 'k') return {err = $('GET', 'j')}")
     assert verdict(run(tmp_path, [("SET", "j", "BUSY x")], [call], [], lost=True)) == UNKNOWN
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_script_or_transaction_that_only_reads_is_no_write_at_risk(tmp_path, in_transaction):
+    server = Server(tmp_path)
+    if in_transaction:
+        for line, reply in [("MULTI", b"+OK"), ("GET k", b"+QUEUED"), ("EXEC", b"*1\r\n$-1")]:
+            server.tape.say(line, reply + b"\r\n")
+    else:
+        server(*script("T; return $('GET', 'k')"))
+    evidence = checked(server.tape, monitor=server.monitor)["judged-keys"].evidence
+    assert (evidence["acknowledged_writes"], evidence["unchecked"]) == (1, [])
 
 
 LEASE = [("SET", "k", 1, "EX", 900)]
