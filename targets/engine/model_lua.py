@@ -9,6 +9,7 @@ there and guesses nothing. Determined commands are listed explicitly, so a new c
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, lru_cache
@@ -47,6 +48,8 @@ _BY_VALUE: Final = """
     ZREVRANGEBYSCORE ZREVRANK ZSCORE
 """
 _DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()}
+# Any `pcall` but one around a function of cjson, cmsgpack or struct, which calls no command.
+_CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
 _STOPPED: Final = Error("ERR the model has stopped interpreting the script")
 _UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
 _NO_CHANCE: Final = random.Random(0)
@@ -117,6 +120,15 @@ class Interpretation(Call):
         first = self._next_site if self._source.sequential else 0
         return writable(self._source, first, self.table, declared)
 
+    def allow_abort(self) -> None:
+        """Allow for the server having ended the script with an error at a command that it refused,
+        as for an ACL, or because of SCRIPT KILL."""
+        if self._trace is not None:
+            self.diverged = self.diverged and len(self.executed) < len(self._trace)
+        elif self.stopped is None and not isinstance(self.reply, Error):
+            self._next_site = 0  # none of its writes is certain
+            self._stop("an error in a script")
+
     def finish_unconditional(self, declared: Sequence[bytes]) -> None:
         """Execute the rest of a script without branches that is known to have succeeded. A command
         with a computed argument makes its keys unknown."""
@@ -149,7 +161,9 @@ class Interpretation(Call):
             return _STOPPED
         if self._trace is not None:
             if not self._is_next_in_trace(command):
-                self.diverged = bool(keys)  # MONITOR omits some commands without keys
+                # MONITOR omits some commands without keys. It also omits a command that the server
+                # refused, as for an ACL, and after `pcall` the script continues.
+                self.diverged = bool(keys) and not self._may_catch_refusals()
                 self._stop("a difference from the trace")
                 return _STOPPED
             command = self._trace[len(self.executed)]
@@ -169,6 +183,9 @@ class Interpretation(Call):
         if self._trace is None:
             return self._failed and b"no-writes" in self._program.text
         return not self._is_next_in_trace(command) and b"no-writes" in self._program.text
+
+    def _may_catch_refusals(self) -> bool:
+        return _CATCHING.search(self._program.text) is not None
 
     def _is_next_in_trace(self, command: Command) -> bool:
         position = len(self.executed)

@@ -133,8 +133,8 @@ class ScriptedKeyspace(Keyspace):
         if program is not None and not (trace and trace.shortened):
             done = Interpretation(self, program, trace and trace.commands, times, self.note_use)
             done.interpret(command, failed=is_error(seen))
-            if trace and len(done.executed) == len(trace.commands) and _may_be_aborted(seen):
-                done.diverged = False  # the server may have refused the next command
+            if _may_be_aborted(seen):
+                done.allow_abort()
         is_partial = done is None or done.stopped is not None or done.diverged
         executed = trace.commands if trace else done.executed if done else ()
         self.script_runs[words, times] = ScriptRun(executed, is_partial)

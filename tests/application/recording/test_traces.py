@@ -23,7 +23,7 @@ from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.model_recorded import RecordedCommands
 from targets.engine.protocol import Context
-from targets.engine.resp import encode
+from targets.engine.resp import Error, encode
 from targets.engine.state import State
 from targets.engine.table import merged
 from tests.application.recording.conversation import MS, Tape
@@ -49,6 +49,8 @@ class Traced(Call):
     """Executes a command, and notes what its script executes."""
 
     def run(self, command):
+        if command[0] in self.denied:
+            return Error("ERR ACL failure in script")
         if self.in_script:
             self.trace.append(command)
         return super().run(command)
@@ -59,7 +61,7 @@ class Server:
 
     def __init__(self, folder, *, observed=True):
         self.tape, self.state, self.observed = Tape(folder / "traffic.bin"), State(), observed
-        self._lines = []
+        self._lines, self.denied = [], ()
         self.tape.open()
         self.tape.add(frames.PORT, 1, b"7")
         self("SET", "plain", "1")
@@ -68,7 +70,7 @@ class Server:
     def unrecorded(self, *words):
         context = Context(self.tape.time // MS, random.Random(self.tape.time))
         call = Traced(self.state, merged([COMMANDS, functions.COMMANDS]), context)
-        call.trace = []
+        call.trace, call.denied = [], self.denied
         return call.run(_bytes(words)), call.trace
 
     def __call__(self, *words):
@@ -155,6 +157,23 @@ def test_a_script_that_wrote_was_not_refused_whatever_its_error(tmp_path, error)
     server("EVAL", "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}", 1, "plain", error)
     server("GET", "plain")
     assert server.verdicts() == {True}
+
+
+@pytest.mark.parametrize(
+    ("denied", "observed"),
+    [
+        ("redis.call('INCR', KEYS[1])", False),
+        ("redis.call('INCR', KEYS[1])", True),
+        ("redis.pcall('INCR', KEYS[1])", True),
+        ("pcall(function() redis.call('INCR', KEYS[1]) end)", True),
+    ],
+)
+def test_the_server_may_refuse_a_command_of_a_script(tmp_path, denied, observed):
+    server, append = Server(tmp_path, observed=observed), "redis.call('APPEND', KEYS[1], v)"
+    server.denied = [b"INCR"]
+    server("EVAL", f"local v = redis.call('GET', KEYS[1]) {append} {denied} {append}", 1, "plain")
+    server("GET", "plain")
+    assert server.verdicts() == {True} if observed else False not in server.verdicts()
 
 
 @pytest.mark.parametrize("lost", [False, True])
