@@ -70,13 +70,13 @@ class _Expecting(Replay):
         self._wrong = wrong
         self._last_write: dict[bytes, Done] = {}
 
-    def _answered(self, op: Done) -> None:
+    def _on_reply(self, op: Done) -> None:
         for wrong in self._wrong:
             if wrong.call == op.call and wrong.keys & op.keys and (reply := self._expected(op)):
                 writes = [self._last_write[key] for key in wrong.keys if key in self._last_write]
                 last = max(writes, key=lambda write: write.ret, default=None)
                 self.found[wrong] = Expectation(reply, last, len(self._state.concurrent_writes(op)))
-        super()._answered(op)
+        super()._on_reply(op)
 
     def _replayed(self, op: Done) -> None:
         if op.f != "read":

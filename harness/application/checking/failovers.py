@@ -104,8 +104,8 @@ class _Trial(Replay):
         self._touched: set[bytes] = set()  # by the current primary
         self._executed = Span(keyspace)
 
-    def _answered(self, op: Done) -> None:
-        super()._answered(op)
+    def _on_reply(self, op: Done) -> None:
+        super()._on_reply(op)
         if not op.is_read:
             self._touched |= op.keys
 
@@ -113,13 +113,13 @@ class _Trial(Replay):
         """An old primary's write can only precede the current primary's writes to its keys."""
         return op.call not in self._former or self._touched.isdisjoint(op.keys)
 
-    def _left(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[Span]) -> None:
         for span in spans:
             self._executed.add(span)
 
     def roll_back(self) -> list[Done]:
         """Restore the keyspace, and return the executed operations in order."""
-        self._left(self._state.spans)
+        self._finalize(self._state.spans)
         self._executed.restore()
         return self._executed.done
 
@@ -176,7 +176,7 @@ class Failovers:
         """Explain operations, given in order of invocation. `unknown`: the keys whose initial value
         is unknown."""
         found = Explained()
-        gone: set[int] = set()
+        discarded: set[int] = set()
         for terms in terms_of(operations, self._changes):
             shard = _Shard(self._model, _Log(self._model.keyspace(unknown)), self._faults)
             for term in terms:
@@ -184,19 +184,19 @@ class Failovers:
             found.lost += shard.lost
             found.stale += shard.stale
             found.unexplained += shard.unexplained
-            gone.update(map(id, shard.gone))
-        found.left = [op for op in operations if id(op) not in gone]
+            discarded.update(map(id, shard.discarded))
+        found.left = [op for op in operations if id(op) not in discarded]
         return found
 
 
 class _Shard:
-    """The successive primaries of a shard. `gone`: the operations that failovers undid."""
+    """The successive primaries of a shard. `discarded`: the operations that failovers undid."""
 
     def __init__(self, model: ServerModel, log: _Log, faults: Sequence[int]) -> None:
         self.lost: list[Lost] = []
         self.stale: list[Done] = []
         self.unexplained: list[Done] = []
-        self.gone: list[Done] = []
+        self.discarded: list[Done] = []
         self._model = model
         self._log = log
         self._faults = faults
@@ -214,17 +214,17 @@ class _Shard:
         known = [op for op in term.operations if op.known]
         self._former.update(op.call for op in self._open)
         self._open += [op for op in term.operations if not op.known]
-        before = len(self.gone)
+        before = len(self.discarded)
         self._undo_after(min((op.ret for op in known), default=OPEN))
         searches = False
         for _ in range(MAX_ROUNDS):
             trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
-            some = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
-            trial.run(some)
+            operations = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
+            trial.run(operations)
             order = _in_real_time(trial.roll_back())
             if not trial.unexplained:
                 break
-            more = [*some, *trial.listing_reads]
+            more = [*operations, *trial.listing_reads]
             rolled_back = (
                 self._rolled_back(more, trial.unexplained, whole=True)
                 or self._rolled_back(more, trial.unexplained, whole=False)
@@ -235,7 +235,7 @@ class _Shard:
             searches = not rolled_back
         self.unexplained += trial.unexplained
         self._terms.append((len(self._log.done), term.until))
-        self._apply_and_report(self.gone[before:], order)
+        self._apply_and_report(self.discarded[before:], order)
         touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
         self._open = [
             op for op in self._open if op.call not in self._former or touched.isdisjoint(op.keys)
@@ -246,14 +246,14 @@ class _Shard:
         done = self._log.done
         first = next((i for i, op in enumerate(done) if op.call > end), len(done))
         while len(done) > first:
-            self.gone.append(self._log.undo())
+            self.discarded.append(self._log.undo())
 
     def _unexecuted(self) -> list[Done]:
         done = set(map(id, self._log.done))
         return [op for op in self._open if id(op) not in done]
 
     def _rolled_back(
-        self, some: Sequence[Done], unexplained: Sequence[Done], *, whole: bool
+        self, operations: Sequence[Done], unexplained: Sequence[Done], *, whole: bool
     ) -> bool:
         """Roll back the operations that contradict some replies; return whether the log changed.
 
@@ -261,24 +261,26 @@ class _Shard:
         until now.
 
         Args:
-            some: The operations of the new primary.
+            operations: The operations of the new primary.
             unexplained: Those whose replies are unexplained.
             whole: All its operations must follow, not only those up to the unexplained reply. That
                 is impossible if two failovers have lost writes to the same keys.
         """
-        log, before, reordered = self._log, len(self.gone), self._reordered
-        groups = _groups(some)
+        log, before, reordered = self._log, len(self.discarded), self._reordered
+        groups = _groups(operations)
         first: dict[int, Done] = {}  # by group of keys; its cut may explain the others
         for op in unexplained:
             if op.keys and (whole, op.call) not in self._unexplainable:
                 first.setdefault(id(groups[next(iter(op.keys))]), op)
         unexplained = list(first.values())
-        kept: list[tuple[int, list[Done]]] = []  # the terms of later primaries
+        later_terms: list[tuple[int, list[Done]]] = []  # the terms of later primaries
         while unexplained and self._terms:
-            groups = _groups([*chain.from_iterable(members for _, members in kept), *some])
+            groups = _groups(
+                [*chain.from_iterable(members for _, members in later_terms), *operations]
+            )
             (start, until), left = self._terms.pop(), []
             starts = self._starts(start, until)
-            known = len(self.gone)
+            known = len(self.discarded)
             cut: dict[int, bool] = {}  # by group; later terms may have joined groups
             for suspect in unexplained:
                 keys, members = groups[next(iter(suspect.keys))]
@@ -288,31 +290,31 @@ class _Shard:
                 group = id(members)
                 end = OPEN - 1 if whole else suspect.ret
                 members = [op for op in members if op.call < end]
-                undone = len(self.gone)
+                undone = len(self.discarded)
                 cut[group] = (
                     self._cut(starts, keys, members, end)
-                    or (not kept and self._advance_cut(known, keys, members, end))
+                    or (not later_terms and self._advance_cut(known, keys, members, end))
                     or (whole and self._cut_with_search(self._starts(start, until), keys, members))
                 )
                 if not cut[group]:
                     left.append(suspect)
-                if len(self.gone) != undone:
+                if len(self.discarded) != undone:
                     starts = self._starts(start, until)
             unexplained = left
             members = [log.undo() for _ in range(len(log.done) - start)]
-            kept.insert(0, (until, members[::-1]))
-        for until, members in kept:
+            later_terms.insert(0, (until, members[::-1]))
+        for until, members in later_terms:
             self._terms.append((len(log.done), until))
             for op in members:
                 log.execute(op)
         self._unexplainable.update((whole, op.call) for op in unexplained)
-        return len(self.gone) > before or self._reordered > reordered
+        return len(self.discarded) > before or self._reordered > reordered
 
-    def _lost_all(self, some: Sequence[Done]) -> bool:
+    def _lost_all(self, operations: Sequence[Done]) -> bool:
         """Undo everything, if only an empty server explains the new primary's replies."""
         undone = [self._log.undo() for _ in range(len(self._log.done))]
-        if undone and self._can_follow(some, OPEN - 1):
-            self.gone += undone
+        if undone and self._can_follow(operations, OPEN - 1):
+            self.discarded += undone
             self._terms = [(0, until) for _, until in self._terms]
             return True
         self._log.redo(undone)
@@ -359,7 +361,7 @@ class _Shard:
             undone: list[Done] = []
             for _ in self._cuts(start, keys, undone) if self._executed <= limit else ():
                 if self._can_follow(later, until):
-                    self.gone += self._retain_concurrent(undone, keys)
+                    self.discarded += self._retain_concurrent(undone, keys)
                     return True
                 if self._executed > limit:
                     break
@@ -381,7 +383,7 @@ class _Shard:
             for _ in cuts if self._searched <= MAX_SEARCHED else ():
                 for also_lost in ([], *([op] for op in self._maybe_last(start, keys))):
                     if self._reorder(later, also_lost):
-                        self.gone += self._retain_concurrent([*undone, *also_lost], keys)
+                        self.discarded += self._retain_concurrent([*undone, *also_lost], keys)
                         return True
                 if self._searched > MAX_SEARCHED:
                     break
@@ -439,17 +441,17 @@ class _Shard:
     ) -> bool:
         """Move an earlier group's cut forward until these operations can follow too; if they never
         can, change nothing. Any cut before its first write explains a group of keys, and an early
-        one may have been tried first. `known`: the length of `gone` before this term's cuts."""
+        one may have been tried first. `known`: the length of `discarded` before these cuts."""
         log, back = self._log, list[Done]()
-        while len(self.gone) > known:
-            back.append(self.gone.pop())
+        while len(self.discarded) > known:
+            back.append(self.discarded.pop())
             log.execute(back[-1])
             touches = back[-1].whole or not keys.isdisjoint(back[-1].keys)
             if touches and self._can_follow(members, until):
                 return True
         while back:
             log.undo()
-            self.gone.append(back.pop())
+            self.discarded.append(back.pop())
         return False
 
     def _starts(self, start: int, until: int) -> list[_Start]:
@@ -474,13 +476,15 @@ class _Shard:
 
     # --- reporting
 
-    def _apply_and_report(self, gone: Sequence[Done], order: Sequence[Done]) -> None:
+    def _apply_and_report(self, discarded: Sequence[Done], order: Sequence[Done]) -> None:
         """Execute the operations of a primary, and find the earlier losses that they show."""
         log = self._log
-        self._unseen += effective(self._model, log.keyspace, log.execute, reversed(gone))
-        for _ in gone:
+        self._unseen += effective(self._model, log.keyspace, log.execute, reversed(discarded))
+        for _ in discarded:
             log.undo()
-        late = _late_reads(order, [op for op in gone if op.known and op.f == "read" and op.is_read])
+        late = _late_reads(
+            order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
+        )
         later: dict[bytes, list[_Use]] = {key: [] for _, losses in self._unseen for key in losses}
         for place, op in enumerate(order):
             for key in later if op.whole else op.keys:
@@ -609,18 +613,18 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
     begins: dict[str | None, list[tuple[int, int]]] = {}
     last: dict[str, int] = {}  # by shard
     terms = [Term([], OPEN) for _ in changes]
-    for number, (since, its_shard, node) in enumerate(changes):
+    for number, (since, node_shard, node) in enumerate(changes):
         begin = -1
         if node in begins:
-            begin = _begin(times.get(node or "", ()), changes[last[its_shard]][0], since)
-        if its_shard in last:
-            terms[last[its_shard]] = Term([], since)
-        last[its_shard] = number
+            begin = _begin(times.get(node or "", ()), changes[last[node_shard]][0], since)
+        if node_shard in last:
+            terms[last[node_shard]] = Term([], since)
+        last[node_shard] = number
         begins.setdefault(node, []).append((begin, number))
     for op in operations:
-        its_begins = begins.get(op.node, [(-1, 0)])
-        at = bisect_right(its_begins, (_time(op), len(changes))) - 1
-        terms[its_begins[max(0, at)][1]].operations.append(op)
+        node_begins = begins.get(op.node, [(-1, 0)])
+        at = bisect_right(node_begins, (_time(op), len(changes))) - 1
+        terms[node_begins[max(0, at)][1]].operations.append(op)
     return [
         [term for term, change in zip(terms, changes, strict=True)
          if change[1] == name and term.operations]
@@ -632,8 +636,8 @@ def _begin(times: Sequence[int], after: int, until: int) -> int:
     """Return when a former primary began its new term: after its longest silence since another node
     took over."""
     end = until + SEEN_LATE_NS
-    some = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
-    return max(pairwise(some), key=lambda pair: pair[1] - pair[0])[1]
+    bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
+    return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
 
 
 def _time(op: Done) -> int:

@@ -143,7 +143,7 @@ def alike(key: str) -> str:
 def terms(
     recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
 ) -> list[Term]:
-    """Return lost writes, each given once, by term. `describe`: formats a command."""
+    """Return distinct lost writes, by term. `describe`: formats a command."""
     promotions = Promotions(recorded)
     by_term: dict[tuple[str, int], list[Lost]] = {}
     for each in sorted(lost, key=_acknowledged):

@@ -47,7 +47,7 @@ class Reordering:
         if keys != op.keys:
             self.bound.append(replace(op, keys=keys))
 
-    def inserts(self, op: Done) -> bool:
+    def move_earlier(self, op: Done) -> bool:
         """Execute an operation before others that were answered first, if that explains its reply.
         The earlier commands of its pipeline move with it, and perhaps the later ones. If that
         fails, the keyspace is restored."""
@@ -97,15 +97,15 @@ class Reordering:
         span.restore()
         return all(tried(self._state.keyspace, o) for o in order)
 
-    def finds(self, op: Done) -> bool:
+    def search(self, op: Done) -> bool:
         """Search for an order of the most recent operations that also explains a reply. Orders that
         respect all pipelines are tried first."""
-        if self._searched_back(op, pipelined=True):
+        if self._search_spans(op, pipelined=True):
             return True
         bound = self._bound(op, self._state.joined(len(self._state.spans)))
-        return bool(bound) and self._searched_back(op, pipelined=False)
+        return bool(bound) and self._search_spans(op, pipelined=False)
 
-    def _searched_back(self, op: Done, *, pipelined: bool) -> bool:
+    def _search_spans(self, op: Done, *, pipelined: bool) -> bool:
         for back in SEARCH_DEPTHS:
             if back > len(self._state.spans):
                 break
@@ -122,7 +122,7 @@ class Reordering:
             some = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
             if any(o.whole for o in some):
                 return False
-            if self._explained(op, span, keys, [*some, *(o for o in new if o is not op)]):
+            if self._reorder_keys(op, span, keys, [*some, *(o for o in new if o is not op)]):
                 self._state.spans[-back:] = [span]
                 if not pipelined:
                     self._note_bound(op, span)
@@ -159,7 +159,10 @@ class Reordering:
                         keys |= other.keys
         return frozenset(keys)
 
-    def _explained(self, op: Done, span: Span, keys: frozenset[bytes], others: list[Done]) -> bool:
+    def _reorder_keys(
+        self, op: Done, span: Span, keys: frozenset[bytes], others: list[Done]
+    ) -> bool:
+        """Search for an order of a span's operations on some keys, and apply it if there is one."""
         keyspace, model = self._state.keyspace, self._model
         saved = {key: span.saved[key] if key in span.saved else keyspace.copy(key) for key in keys}
         watches = tuple(

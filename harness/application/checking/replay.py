@@ -3,9 +3,9 @@
 That order respects real time, so the history is linearizable if the model returns the same replies.
 This takes microseconds for each operation, whereas a search keeps every state that it has visited.
 Most replies arrive in the order of execution. Where two do not, an operation in flight is executed
-first, or a short search reorders the last operations on the same keys. A reply that neither
-explains is *unexplained*, not a violation: another order of much earlier operations may
-explain it (see `search`).
+first, or a short search reorders the last operations on the same keys. A reply that remains
+unexplained is not yet a violation: another order of much earlier operations may explain it (see
+`search`).
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class Replay:
             if op.call in state.early:
                 state.early.discard(op.call)
             else:
-                self._answered(op)
+                self._on_reply(op)
                 if not op.keys:
                     self._check_listing(op)
             self._unnamed.end(op)
@@ -97,7 +97,7 @@ class Replay:
         """The keys that have changed."""
         return self._state.keyspace.written
 
-    def _answered(self, op: Done) -> None:
+    def _on_reply(self, op: Done) -> None:
         """Execute an operation whose reply has just arrived."""
         state, keyspace, reordering = self._state, self._state.keyspace, self._reordering
         state.save(op)
@@ -110,7 +110,9 @@ class Replay:
             state.add_unnamed_keys(op)
             if correct:
                 state.spans[-1].done.append(op)
-        if not (correct or reordering.inserts(op) or (self._searches and reordering.finds(op))):
+        if not (
+            correct or reordering.move_earlier(op) or (self._searches and reordering.search(op))
+        ):
             if op.is_scripted and not tried(keyspace, op):
                 state.add_unnamed_keys(op)
             self.unexplained.append(op)
@@ -118,11 +120,11 @@ class Replay:
             state.spans[-1].save(op.keys)
             keyspace.forget(op.keys)
             state.spans[-1].done.append(op)
-            self._left(state.spans)
+            self._finalize(state.spans)
             state.spans = [Span(keyspace)]
         if len(state.spans[-1].done) >= OPS_PER_SPAN:
             state.spans.append(Span(keyspace))
-            self._left(state.spans[:-MAX_SPANS])
+            self._finalize(state.spans[:-MAX_SPANS])
             del state.spans[:-MAX_SPANS]
 
     def _note_order(self, op: Done, *, in_flight: bool) -> None:
@@ -146,23 +148,23 @@ class Replay:
                 self.miscounts.append(listing)
             return
         for key, exists in self._state.keyspace.listed(*listing.value[:2]):
-            if listing.call in self._state.in_flight.get(
-                key, ()
-            ):  # it is among the operations already
-                continue
+            if listing.call in self._state.in_flight.get(key, ()):
+                continue  # the read of this key is already among the operations
             if exists and self._unnamed.may_come:
                 continue
             read = as_exists(listing, key, exists=exists)
             self.listing_reads.append(read)
             self._state.open_keys(read)
-            self._answered(read)
+            self._on_reply(read)
             self._state.close_keys(read)
 
     def _is_possible_count(self, listing: Done) -> bool:
         """Return whether the reply to DBSIZE is possible."""
         last = [op for span in self._state.spans for op in span.done]
         concurrent = [op for op in last if op.ret > listing.call]
-        if self._unnamed.may_come or (last and len(concurrent) == len(last)):  # or more of them
+        if self._unnamed.may_come or (
+            last and len(concurrent) == len(last)
+        ):  # perhaps older ones too
             return True
         if self._state.flushes or any(op.whole for op in concurrent):
             return True
@@ -174,7 +176,7 @@ class Replay:
     def _replayed(self, op: Done) -> None:
         """A hook that is called after each reply, while its operation still counts as in flight."""
 
-    def _left(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[Span]) -> None:
         """A hook that receives the operations that no search will reorder any more."""
 
 

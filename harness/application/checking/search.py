@@ -40,7 +40,7 @@ OPS_AFTER_LISTING: Final = 8  # that show whether a listing was correct about a 
 MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof of a loss
 OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)  # the numbers that are tried
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
-Since = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
+Suffixes = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
 
 
 class Found(msgspec.Struct):
@@ -80,20 +80,20 @@ def components(
     for op in operations:
         if len(op.keys) > 1 and not op.whole:
             named = model.bound(op.f, op.value, known=op.known)
-            for its in [tuple(op.keys)] if op.is_scripted else named:
-                for key in its[1:]:
-                    parent[root(key)] = root(its[0])
+            for linked in [tuple(op.keys)] if op.is_scripted else named:
+                for key in linked[1:]:
+                    parent[root(key)] = root(linked[0])
     wanted = {root(key) for key in suspects}
-    members: dict[bytes, set[bytes]] = {one: {one} for one in wanted}
+    members: dict[bytes, set[bytes]] = {group: {group} for group in wanted}
     for key in list(parent):
         if root(key) in wanted:
             members[root(key)].add(key)
-    done_to: dict[bytes, list[Done]] = {one: [] for one in wanted}
+    by_group: dict[bytes, list[Done]] = {group: [] for group in wanted}
     for op in operations:
-        for one in wanted if op.whole else wanted.intersection(map(root, op.keys)):
-            done_to[one].append(op)
-    for one, keys in members.items():
-        yield frozenset(keys), [*_within(done_to[one], frozenset(keys), model)]
+        for group in wanted if op.whole else wanted.intersection(map(root, op.keys)):
+            by_group[group].append(op)
+    for group, keys in members.items():
+        yield frozenset(keys), [*_within(by_group[group], frozenset(keys), model)]
 
 
 def _within(
@@ -202,9 +202,9 @@ class Search:
         return self.found.count == before
 
     def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
-        for some, begins in self._segments(keys, operations, state):
+        for some, initial in self._segments(keys, operations, state):
             explained = min((op.ret for op in some if op.call in self._unexplained), default=0) - 1
-            if not _Segment(self._model, self.found, begins, some, explained).check():
+            if not _Segment(self._model, self.found, initial, some, explained).check():
                 self.found.undecided.append(keys)
                 return
 
@@ -286,7 +286,7 @@ class _Segment:
                 self._operations.remove(at)
                 self._found.wrong.append(at)
             elif not (
-                self._came_back(at)
+                self._old_primary_returned(at)
                 or self._rolled_back_further(at)
                 or self._rolled_back(at, _terms)
                 or self._dropped_one_write(at)
@@ -335,7 +335,7 @@ class _Segment:
         """Return the first operation whose reply no order explains; None if that takes too long."""
         ended = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
         low = bisect_right(ended, self._explained, key=lambda op: op.ret)
-        high, ahead = len(ended) - 1, 1  # the whole is refuted
+        high, ahead = len(ended) - 1, 1  # the whole segment is refuted
         while low < high:
             middle = min((low + high) // 2, low + ahead - 1)
             valid = self._decided(self._state, self._operations, BUDGET, ended[middle].ret).valid
@@ -348,7 +348,7 @@ class _Segment:
 
     # --- finding lost writes
 
-    def _rolled_back(self, at: Done, since: Since) -> bool:
+    def _rolled_back(self, at: Done, since: Suffixes) -> bool:
         """Explain a reply by an earlier state and the operations of the same primary."""
         ended = [op for op in self._operations if op.known and op.ret <= at.ret]
         unknown = [op for op in self._operations if not op.known and op.call < at.ret]
@@ -371,8 +371,8 @@ class _Segment:
                 self._replaced |= {op.node for op in old if op.ret > begins}
                 preceding = set(map(id, old))
                 left = [op for op in self._operations if id(op) not in preceding]
-                before_it = {op.node for op in old}
-                self._loss = _Loss(rollback, left, len(self._found.lost), before_it - nodes)
+                old_nodes = {op.node for op in old}
+                self._loss = _Loss(rollback, left, len(self._found.lost), old_nodes - nodes)
                 self._continue_after_loss(
                     at if id(at) in later else min(new, key=lambda op: op.ret)
                 )
@@ -390,7 +390,7 @@ class _Segment:
             self._continue_after_loss(at)
         return found
 
-    def _came_back(self, at: Done) -> bool:
+    def _old_primary_returned(self, at: Done) -> bool:
         """Explain a reply by an old primary that is the primary again with all its data. Then the
         other primary's writes are lost, and not its own."""
         if self._loss is None or at.node not in self._loss.nodes:

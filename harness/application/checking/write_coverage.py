@@ -66,7 +66,7 @@ class TrackingReplay(Replay):
         self._existing = set(keyspace.unknown)
         self._order: list[Done] = []
 
-    def _left(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[Span]) -> None:
         self._order += (op for span in spans for op in span.done)
 
     def order(self) -> list[Done]:

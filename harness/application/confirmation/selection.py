@@ -71,8 +71,8 @@ class _Order(Replay):
 
     def of(self, operations: Sequence[Done]) -> list[Done]:
         self.run(operations)
-        self._left(self._state.spans)
+        self._finalize(self._state.spans)
         return self._order
 
-    def _left(self, spans: Sequence[Span]) -> None:
+    def _finalize(self, spans: Sequence[Span]) -> None:
         self._order += [op for span in spans for op in span.done]
