@@ -17,10 +17,8 @@ Most of the rest is about what a server may choose, as a right one must never be
 
 from __future__ import annotations
 
-import random
 import re
 from collections.abc import Container, Hashable, Iterable, Iterator, Sequence
-from functools import lru_cache
 from itertools import chain, combinations
 from typing import Any, Final, NamedTuple
 
@@ -29,7 +27,16 @@ from targets.engine.commands import commands_of
 from targets.engine.contents import Contents, contents_of, told_states
 from targets.engine.descriptions import documentation, information, names_of
 from targets.engine.execution import Call
-from targets.engine.frozen import Deadline, Item, Items, frozen, size_of, thaw
+from targets.engine.frozen import Item, Items, frozen, size_of, thaw
+from targets.engine.model_base import (
+    UNUSED_RNG,
+    WATCH,
+    AnyOf,
+    EngineModel,
+    alternatives,
+    any_of,
+    recorded_reply,
+)
 from targets.engine.model_examples import MEMBERS, example_values, more_values
 from targets.engine.model_limits import (
     CHOOSING,
@@ -37,6 +44,7 @@ from targets.engine.model_limits import (
     has_several_outcomes,
     is_left_out,
 )
+from targets.engine.model_protocol import NEVER_MS
 from targets.engine.model_replies import (
     COUNTING,
     RANKS,
@@ -59,20 +67,15 @@ from targets.engine.version import (
     OLDEST,
     REFERENCE,
     Version,
-    names_version,
     unjudged,
-    version_named,
 )
-from targets.engine.words import bytes_of, shortened
+from targets.engine.words import bytes_of, encoded, shortened
 
-STEPS_KEPT: Final = 100_000
 TIME_MS: Final = 1_700_000_000_000  # of operations that do not say when they were executed
-WATCH: Final = "WATCH"
 SAME_ENGINE: Final = (
     "the server and the checker's model share one command engine, so this run cannot detect bugs "
     "in that engine; separate tests compare the engine with Redis and Valkey"
 )
-NEVER_MS: Final = 1 << 50  # after any time of a run
 # Commands that set a deadline, with the index of the time to live and its unit in milliseconds, and
 # options that do.
 _SETTING: Final = {
@@ -80,24 +83,6 @@ _SETTING: Final = {
     "HEXPIRE": (2, 1000), "HPEXPIRE": (2, 1),
 }  # fmt: skip
 _OPTIONS: Final = {"EX": 1000, "PX": 1}
-
-
-class AnyOf(NamedTuple):
-    """Stands for several states, one of which is the right one: a choice of the server that it did
-    not tell."""
-
-    states: frozenset[Hashable]
-
-
-def any_of(states: Iterable[Any]) -> Any:
-    """Return what stands for these states, of which those that are INCONSISTENT are none."""
-    found: set[Any] = set()
-    for state in states:
-        found.update(state.states if isinstance(state, AnyOf) else (state,))
-    found.discard(INCONSISTENT)
-    if len(found) < 2:
-        return found.pop() if found else INCONSISTENT
-    return AnyOf(frozenset(found))
 
 
 class Tried(NamedTuple):
@@ -109,7 +94,7 @@ class Tried(NamedTuple):
     effect: bool
 
 
-class CommandModel:
+class CommandModel(EngineModel):
     """Operations `read`, `write` and `script`, which may use keys that it does not name, with the
     value [words, reply], the reply in the form that `reply_of` returns, or [words, reply, called,
     returned] with the times, in Unix milliseconds, of commands on which time has an effect
@@ -124,14 +109,10 @@ class CommandModel:
     `understands` accepts.
     """
 
-    recurs = True
-    cost = 50
-    is_engine = False  # whether the server claims to execute commands as this model does
     by_arguments: Container[str] = ()  # scripts that use no other keys than their arguments
 
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
-        self.step = lru_cache(STEPS_KEPT)(self._step)  # a search repeats the same steps
-        self.version = version
+        super().__init__(version)
         self.bytes_kept = 0  # of the values in states
         self._slack_ms = slack_ms
         self._commands = commands_of(version)
@@ -146,13 +127,6 @@ class CommandModel:
     def slack_ms(self, slack_ms: int) -> None:
         self._slack_ms = slack_ms
         self.step.cache_clear()  # it has deadlines with the former slack
-
-    @classmethod
-    def of(cls, server: str) -> CommandModel:
-        """Return the model of a server whose name and version are in a text, as `Valkey 9.1.2`."""
-        made = cls(version_named(server))
-        made.is_engine = bool(server) and not names_version(server)
-        return made
 
     @property
     def is_too_old(self) -> bool:
@@ -178,7 +152,7 @@ class CommandModel:
         others, and whose reply depends on their data and on the time alone."""
         if not self.may_follow(words, keys):
             return False
-        command = _encoded(words)
+        command = encoded(words)
         entry = find(self._commands, command)
         return (
             entry is not None
@@ -191,13 +165,13 @@ class CommandModel:
 
     def follows(self, words: Sequence[str]) -> bool:
         """Return whether some commands with this name and subcommand can be followed."""
-        known = find(self._commands, _encoded(words))
+        known = find(self._commands, encoded(words))
         return known is not None and not is_left_out(known.name, self.version)
 
     def may_follow(self, words: Sequence[Any], keys: Container[str]) -> bool:
         """Return what `understands` does, but for a number of arguments, and for options, that the
         engine may not know."""
-        command = _encoded(words)
+        command = encoded(words)
         known = find(self._commands, command)
         if known is None or not self.follows(words[:2]):
             return False
@@ -247,7 +221,7 @@ class CommandModel:
 
     def keys_of(self, words: Sequence[Any]) -> list[str]:
         """Return the keys that a command names."""
-        command = _encoded(_alone(words))
+        command = encoded(_alone(words))
         known = find(self._commands, command)
         return [key.decode("latin-1") for key in _keys_of(known, command)]
 
@@ -261,7 +235,7 @@ class CommandModel:
         of value at worst in some states: a reply of no such kind is unlike this model's."""
         if words[0] == WATCH:
             words, seen = words[2], seen[0]
-        command = _encoded(words)
+        command = encoded(words)
         entry = find(self._commands, command)
         if entry is None or not entry.fits(command):
             return is_error(seen)
@@ -315,13 +289,13 @@ class CommandModel:
 
     def _call(self, state: Any, words: Sequence[Any], times: Sequence[int]) -> Call:
         """Return the outcome of a command in a state, at the first of these times."""
-        command = _encoded(words)
+        command = encoded(words)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         thawed = self._state()
         items = [item for item in state if item.key in keys]
         thaw(thawed, items, changing=_changes(entry), words=_groups_in(command))
-        call = Call(thawed, self._commands, Context(times[0] if times else TIME_MS, _NO_CHANCE))
+        call = Call(thawed, self._commands, Context(times[0] if times else TIME_MS, UNUSED_RNG))
         call.reply = call.run(command)
         return call
 
@@ -331,15 +305,14 @@ class CommandModel:
         return ()
 
     def told(self, state: Any) -> str:
-        states: Iterable[Any] = state.states if isinstance(state, AnyOf) else [state]
-        return told_states(states)
+        return told_states(alternatives(state))
 
     def reads(self, f: str, value: Any) -> bool:
-        return f == "read" and not _changes(find(self._commands, _encoded(value[0])))
+        return f == "read" and not _changes(find(self._commands, encoded(value[0])))
 
     def touched(self, f: str, value: Any) -> Sequence[bytes] | None:
         def named(words: Sequence[Any]) -> Sequence[bytes]:
-            command = _encoded(words)
+            command = encoded(words)
             return _keys_of(find(self._commands, command), command)
 
         if f == "expire":
@@ -349,12 +322,10 @@ class CommandModel:
             return [key.encode(), *named(first), *named(inside)]
         if f == "script":
             known = len(value[0]) > 1 and value[0][1] in self.by_arguments
-            return _encoded(value[0])[3:] if known else None
+            return encoded(value[0])[3:] if known else None
         return named(value[0])
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        if isinstance(state, AnyOf):
-            return any_of(self.step(each, f, value, known) for each in state.states)
         if f == "expire":
             return _without(state, *value)
         if f == "watched":
@@ -368,14 +339,14 @@ class CommandModel:
             seen = without_minus_zero(seen)
         called, returned = times if times else (None, None)
         time_ms = TIME_MS if called is None else called
-        command = _encoded(words)
+        command = encoded(words)
         entry = find(self._commands, command)
         keys = _keys_of(entry, command)
         items = state if f == "script" else [item for item in state if item.key in keys]
         changes = f == "script" or _changes(entry)
         thawed = self._state()
         thaw(thawed, items, changing=changes, words=None if f == "script" else _groups_in(command))
-        call = Call(thawed, self._commands, Context(time_ms, _NO_CHANCE))
+        call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
         reply = self._seen(words, call.run(command))
         lasted = NEVER_MS if returned is None else returned - time_ms
         if known:
@@ -470,7 +441,7 @@ class CommandModel:
 
     def answer(self, state: Any, words: Sequence[Any], times: Sequence[Any]) -> Any:
         """Return the reply to a command in a state."""
-        command = _encoded(words)
+        command = encoded(words)
         time_ms = times[0] if times else TIME_MS
         return self._seen(words, self._executed(self._thawed(state), command, time_ms))
 
@@ -487,13 +458,11 @@ class CommandModel:
     bytes_of = staticmethod(bytes_of)
 
     def _seen(self, words: Sequence[Any], reply: Any) -> Any:
-        if isinstance(reply, Deadline):
-            reply = int(reply)
-        return reply_of(words, to_resp2(reply, shortest=self._shortest))
+        return recorded_reply(words, reply, shortest=self._shortest)
 
     def _executed(self, state: State, command: tuple[bytes, ...], time_ms: int) -> Any:
         # Commands that depend on chance are left out.
-        return Call(state, self._commands, Context(time_ms, _NO_CHANCE)).run(command)
+        return Call(state, self._commands, Context(time_ms, UNUSED_RNG)).run(command)
 
     def _state(self) -> State:
         return State(sharded=True, version=self.version)
@@ -521,7 +490,6 @@ class CommandModel:
 
 
 _QUOTED: Final = re.compile("'[^']*'")
-_NO_CHANCE: Final = random.Random(0)  # commands that depend on chance are left out
 
 
 _DEADLINE_WORDS: Final = frozenset({"EX", "PX", "EXAT", "PXAT"})
@@ -581,7 +549,3 @@ def _changes(entry: Any) -> bool:
 def _keys_of(entry: Any, command: tuple[bytes, ...]) -> Sequence[bytes]:
     """Return the keys that a command names; none if it is refused for its number of arguments."""
     return entry.keys_of(command) if entry is not None and entry.fits(command) else ()
-
-
-def _encoded(words: Sequence[Any]) -> tuple[bytes, ...]:
-    return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
 from targets.engine.execution import Call
+from targets.engine.model_base import UNUSED_RNG
 from targets.engine.model_protocol import Keyspace, Sent
 from targets.engine.model_replies import (
     COUNTING,
@@ -74,7 +74,6 @@ _OF_VALUES: Final = (
     "ERR asked M value", "ERR syntax error, LIMIT", "ERR GT, LT, and/or NX", "ERR exactly one of",
 )  # fmt: skip
 _ARITHMETIC: Final = frozenset({"DECR", "DECRBY", "INCR", "INCRBY", "INCRBYFLOAT"})
-_NO_CHANCE: Final = random.Random(0)
 
 
 def _is_chosen(name: str, words: Any) -> bool:
@@ -172,7 +171,7 @@ def _popped(keyspace: Keyspace, sent: Sent) -> bool:
     if len(members) != min(len(held), wanted) or not all(m in held for m in members):
         return False
     if members:
-        call = Call(keyspace.state, keyspace.commands, Context(sent.called, _NO_CHANCE))
+        call = Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG))
         call.run((b"SREM", command[1], *members))
         keyspace.wrote(call.writes, 0)
     return True

@@ -12,12 +12,12 @@ recording began, and those that a command changes which this engine lacks.
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, copied
+from targets.engine.model_base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.model_changes import unnoticed
 from targets.engine.model_choices import (
     destinations,
@@ -31,32 +31,24 @@ from targets.engine.model_replies import (
     COUNTING,
     agrees,
     is_error,
-    reply_of,
 )
 from targets.engine.model_streams import is_refused_in_script
 from targets.engine.model_unknown_keys import run_on_unknown_keys
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error, to_resp2
+from targets.engine.resp import Command, Error
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.values import Hash, Value
 from targets.engine.version import Version
-from targets.engine.words import bytes_of
+from targets.engine.words import bytes_of, encoded
 
 OTHER: Final = "other"  # the operation of a command that this engine can't follow
-WATCH: Final = "WATCH"
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 # Codes of errors that depend on the data alone: with any other one a server may refuse anything.
 _OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
-_NO_CHANCE: Final = random.Random(0)
 Keys = Collection[bytes]
 Times = tuple[int, int | None]  # of the call and of the reply, in Unix milliseconds
 Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
-
-
-def encoded(words: Iterable[Any]) -> tuple[bytes, ...]:
-    """Return a command as a server gets it."""
-    return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])
 
 
 def decoded(command: Command) -> tuple[Any, ...]:
@@ -352,7 +344,7 @@ class Keyspace:
         same: Keys = ()
         if self.watches:
             same = sent.keys if may_change_nothing else unnoticed(name, sent.keys, self.state)
-        context = Context(sent.called if time_ms is None else time_ms, _NO_CHANCE)
+        context = Context(sent.called if time_ms is None else time_ms, UNUSED_RNG)
         call = Call(self.state, self.commands, context)
         reply = call.run(sent.command)
         if call.writes:
@@ -369,9 +361,7 @@ class Keyspace:
         return matches(expected, seen)
 
     def shown(self, words: Any, reply: Any) -> Any:
-        if isinstance(reply, Deadline):
-            reply = int(reply)
-        return reply_of(words, to_resp2(reply, shortest=self._shortest))
+        return recorded_reply(words, reply, shortest=self._shortest)
 
     # --- what has changed
 

@@ -19,6 +19,7 @@ from targets.engine.execution import Call
 from targets.engine.functions import bodies_of
 from targets.engine.interpreter import Interpreter
 from targets.engine.lua_source import SITE_MARK, AnyDeclared, Argument, Site, Source, analysed
+from targets.engine.model_base import UNUSED_RNG
 from targets.engine.model_changes import unnoticed
 from targets.engine.model_keyspace import FLUSHES, Keyspace, Times
 from targets.engine.model_protocol import NEVER_MS
@@ -52,7 +53,6 @@ _DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()
 _CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
 _STOPPED: Final = Error("ERR the model has stopped interpreting the script")
 _UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
-_NO_CHANCE: Final = random.Random(0)
 
 
 class Program(NamedTuple):
@@ -83,7 +83,7 @@ class Interpretation(Call):
         note_use: Callable[[Iterable[bytes]], None],
     ) -> None:
         """`note_use` is called with the keys of each command before it is executed."""
-        super().__init__(keyspace.state, keyspace.commands, Context(times[0], _NO_CHANCE))
+        super().__init__(keyspace.state, keyspace.commands, Context(times[0], UNUSED_RNG))
         self.stopped: str | None = None
         self.reply: Any = None
         self.unordered: Command | None = None

@@ -6,13 +6,13 @@ the keys that the command may write become unknown.
 
 from __future__ import annotations
 
-import random
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Final
 
 from targets.engine.execution import Call
+from targets.engine.model_base import UNUSED_RNG
 from targets.engine.model_choices import is_determined
 from targets.engine.model_protocol import Keyspace, Sent
 from targets.engine.model_replies import in_any_order, is_error
@@ -21,7 +21,6 @@ from targets.engine.resp import Command, Error
 from targets.engine.values import Set, SortedSet
 
 _BY_DIGEST: Final = (b"IFDEQ", b"IFDNE")
-_NO_CHANCE: Final = random.Random(0)
 # Geographic searches that can store their result, with the index of their first option.
 _STORING_SEARCHES: Final = {"GEOSEARCHSTORE": 3, "GEORADIUS": 6, "GEORADIUSBYMEMBER": 5}
 _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
@@ -109,7 +108,7 @@ def _search(keyspace: Keyspace, sent: Sent) -> bool:
         is_known = is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state)
         return keyspace.check(sent, in_any_order) if is_known else keyspace.skip(sent)
     query, count = _without_count(sent)
-    found = Call(keyspace.state, keyspace.commands, Context(sent.called, _NO_CHANCE)).run(query)
+    found = Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(query)
     if count and not isinstance(found, Error) and len(found) > count:
         last, following = (float(each[1]) for each in found[count - 1 : count + 1])
         if b"ANY" in map(bytes.upper, sent.command) or abs(last - following) < _DISTANCE_STEP:

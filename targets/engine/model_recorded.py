@@ -9,7 +9,6 @@ have expired, both states are possible, which saves an operation for each time t
 from __future__ import annotations
 
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
-from functools import lru_cache
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
@@ -17,18 +16,10 @@ from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from targets.engine import functions
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
-from targets.engine.model import AnyOf, any_of
+from targets.engine.model_base import WATCH, AnyOf, EngineModel, alternatives, any_of
 from targets.engine.model_commands import modelled_commands
 from targets.engine.model_direct import Direct
-from targets.engine.model_keyspace import (
-    FLUSHES,
-    OTHER,
-    WATCH,
-    Copy,
-    Keyspace,
-    Watch,
-    encoded,
-)
+from targets.engine.model_keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch
 from targets.engine.model_lua import FirstCommand, keys_named
 from targets.engine.model_parts import Differences, differences
 from targets.engine.model_protocol import NEVER_MS
@@ -41,10 +32,9 @@ from targets.engine.resp import Error
 from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, Stream, Value
-from targets.engine.version import REFERENCE, Version, names_version, unjudged, version_named
-from targets.engine.words import bytes_of
+from targets.engine.version import REFERENCE, Version, unjudged
+from targets.engine.words import bytes_of, encoded
 
-STEPS_KEPT: Final = 100_000
 NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
@@ -64,33 +54,22 @@ class Known(NamedTuple):
     broken: tuple[str, ...] = ()
 
 
-class RecordedCommands:
+class RecordedCommands(EngineModel):
     """Operations `read`, `write` and `script` of [words, reply, called, returned], with the times
     in Unix milliseconds; `exec`, of which the words are ["EXEC", numbers of WATCHes, commands];
     `read` with the words ["WATCH", number, key, …]; and `other`, which has the keys that it may
     have changed in place of a reply."""
 
-    recurs = True
-    cost = 50
     beyond: Final = frozenset({"exec", OTHER})
 
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
-        self.step = lru_cache(STEPS_KEPT)(self._step)  # a search repeats the same steps
-        self.version = version
+        super().__init__(version)
         self.slack_ms = slack_ms
         self.clustered = False
         self.shared = False
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
-        self.is_engine = False
         self._programs = Programs(self._commands, {})
         self._transfers = Transfers()
-
-    @classmethod
-    def of(cls, server: str) -> RecordedCommands:
-        """Return the model of a server whose name and version are in a text, as `Valkey 9.1.2`."""
-        made = cls(version_named(server))
-        made.is_engine = bool(server) and not names_version(server)
-        return made
 
     @property
     def unjudged(self) -> list[str]:
@@ -296,8 +275,7 @@ class RecordedCommands:
 
     def is_open(self, state: Any) -> bool:
         """Return whether some keys may hold anything in a state."""
-        states: Iterable[Any] = state.states if isinstance(state, AnyOf) else (state,)
-        return any(each.unknown for each in states)
+        return any(each.unknown for each in alternatives(state))
 
     def width(self, state: Any) -> int:
         """Return for how many states one stands."""
@@ -309,8 +287,6 @@ class RecordedCommands:
         return Known()
 
     def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        if isinstance(state, AnyOf):
-            return any_of(self.step(each, f, value, known) for each in state.states)
         if f not in KINDS:
             raise unknown_operation("application", f, ", ".join(KINDS))
         after = self._executed(state, f, value, known)

@@ -21,7 +21,7 @@ from harness.history.script_events import (
     may_raise,
 )
 from targets.engine.lua_source import analysed
-from targets.engine.model_keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded, encoded
+from targets.engine.model_keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
 from targets.engine.model_lua import Interpretation, Program, Table, keys_named, writable
 from targets.engine.model_replies import as_today, is_error
 from targets.engine.model_script_results import predicted_results
@@ -29,7 +29,7 @@ from targets.engine.model_transfers import TRANSFERRING, Transfers
 from targets.engine.resp import Command
 from targets.engine.table import find
 from targets.engine.values import Hash
-from targets.engine.words import bytes_of
+from targets.engine.words import bytes_of, encoded
 
 SCRIPTS: Final = CALLING | {"EVAL", "EVAL_RO"}
 FUNCTION: Final = "FUNCTION"

@@ -8,13 +8,13 @@ compared. Idle times are never checked, so the engine's clock is always 0.
 
 from __future__ import annotations
 
-import random
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from targets.engine.execution import Call
 from targets.engine.frozen import copied
+from targets.engine.model_base import UNUSED_RNG
 from targets.engine.model_choices import rejects_arguments
 from targets.engine.model_protocol import Keyspace, Sent
 from targets.engine.model_replies import is_error
@@ -48,7 +48,6 @@ from targets.engine.words import shortened
 
 Rule = Callable[["Keyspace", "Sent"], bool]
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
-_NO_CHANCE: Final = random.Random(0)
 # The fields of XINFO STREAM that are the same on all nodes and versions.
 _STREAM_FIELDS: Final = (
     "length", "last-generated-id", "max-deleted-entry-id", "entries-added", "first-entry",
@@ -330,7 +329,7 @@ def is_refused_in_script(keyspace: Keyspace, command: Command) -> bool:
     command all the same."""
     if command[0].upper() != b"XREADGROUP":
         return False
-    call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     call.in_script = True
     try:
         read_options(call, command, in_group=True)
@@ -345,7 +344,7 @@ def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
 
 
 def _xread(keyspace: Keyspace, sent: Sent) -> bool:
-    call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     o = read_options(call, sent.command, in_group=sent.entry.write)
     if b"$" in o.ids:  # it refers to the time of the call, not to that of the reply
         raise _UndecidedError
@@ -394,7 +393,7 @@ def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
         return _xread(keyspace, sent)
     at = words.index(b"CLAIM", 4)
     plain = (*command[:at], *command[at + 2 :])
-    call = Call(keyspace.state, keyspace.commands, Context(0, _NO_CHANCE))
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
     o = read_options(call, plain, in_group=True)
     groups = [_stream(keyspace, key).groups.get(command[2]) for key in o.keys]
     if None in groups:

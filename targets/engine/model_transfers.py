@@ -16,10 +16,11 @@ from typing import Any, Final
 
 from targets.engine import rdb
 from targets.engine.frozen import Deadline, Frozen
-from targets.engine.model_keyspace import Copy, Keyspace, Times, decoded, encoded
+from targets.engine.model_keyspace import Copy, Keyspace, Times, decoded
 from targets.engine.model_replies import is_error, reply_of
 from targets.engine.resp import Command
 from targets.engine.values import VectorSet
+from targets.engine.words import encoded
 
 RECEIVE: Final = "(receive)"  # with a route's number and a key: the destination's operation
 EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one side of SWAPDB

@@ -6,12 +6,12 @@ value, or when a reply shows all of it.
 
 from __future__ import annotations
 
-import random
 from collections.abc import Sequence
 from typing import Any, Final
 
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline
+from targets.engine.model_base import UNUSED_RNG
 from targets.engine.model_changes import EMPTY_IF_ABSENT, deleted_all
 from targets.engine.model_choices import destinations
 from targets.engine.model_protocol import NEVER_MS, Keyspace, Sent
@@ -22,7 +22,6 @@ from targets.engine.protocol import Context
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
-_NO_CHANCE: Final = random.Random(0)
 
 
 def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
@@ -45,7 +44,7 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
         return True
     keyspace.unknown.difference_update(keys)
     if made:
-        Call(keyspace.state, keyspace.commands, Context(sent.called, _NO_CHANCE)).run(made)
+        Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(made)
         keyspace.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
     keyspace.written.update(keys)
     if sent.entry.write:

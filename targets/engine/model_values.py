@@ -6,9 +6,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from targets.engine.model_keyspace import FLUSHES, OTHER, WATCH, encoded
+from targets.engine.model_base import WATCH
+from targets.engine.model_keyspace import FLUSHES, OTHER
 from targets.engine.model_replies import capitals, is_error
-from targets.engine.words import shortened
+from targets.engine.words import encoded, shortened
 
 # Commands that put nothing into a key but some of their arguments, as they are.
 _STORING: Final = """

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
@@ -19,6 +19,11 @@ LONG: Final = 100  # characters of a text in a reply that is shown as a whole
 SHOWN: Final = 16  # of those of a longer one
 _SHORTENED: Final = re.compile(r"… \([0-9]+ bytes, sha256 [0-9a-f]{16}\)$")
 _STORED: Final = re.compile(_SHORTENED.pattern.replace("…", "…".encode().decode("latin-1")))
+
+
+def encoded(words: Iterable[Word]) -> tuple[bytes, ...]:
+    """Return a command as a server receives it."""
+    return tuple([w.encode() if type(w) is str else bytes_of(w) for w in words])
 
 
 def bytes_of(word: Word) -> bytes:

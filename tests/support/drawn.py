@@ -18,7 +18,8 @@ from harness.workloads.base import WorkloadOptions
 from harness.workloads.commands import CommandsWorkload
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
-from targets.engine.model import AnyOf, CommandModel, any_of
+from targets.engine.model import CommandModel
+from targets.engine.model_base import AnyOf, any_of
 from targets.engine.protocol import Context as EngineContext
 from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State

@@ -20,7 +20,8 @@ from harness.workloads.command_arguments import HOMES
 from harness.workloads.command_docs import Documented, read_docs
 from harness.workloads.command_drawing import LONG_TIMES, Drawer
 from targets.engine.commands import COMMANDS as TABLE
-from targets.engine.model import TIME_MS, AnyOf, CommandModel, reply_of
+from targets.engine.model import TIME_MS, CommandModel, reply_of
+from targets.engine.model_base import AnyOf
 from targets.engine.resp import to_resp2
 from targets.engine.state import State
 from targets.engine.version import Version
