@@ -10,19 +10,17 @@ The library's public names; each is imported on first use.
     history, warnings = harness.read_history(path)
     verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())
 
-docs/architecture.md is the map of the packages. What earlier releases had still works:
-`renamed` has the table of names that have moved, `earlier` those that took other arguments.
+docs/architecture.md is the map of the packages. `compat` keeps earlier releases' names working.
 """
 
 from __future__ import annotations
 
 import importlib
-import sys
 from typing import TYPE_CHECKING, Any
 
-from harness import renamed
+from harness.compat import imports as _old_imports
 
-sys.meta_path.append(renamed.Old())
+_old_imports.install()
 
 if TYPE_CHECKING:
     from harness.campaign import execute, run

@@ -19,12 +19,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
-from harness import renamed
 from harness.history.operations import Op
 
 NANOS: Final = 1_000_000_000
@@ -438,7 +437,3 @@ def shares(count: int, percent: int) -> Sequence[int]:
 def seconds(s: float) -> int:
     """Convert seconds to nanoseconds."""
     return round(s * NANOS)
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

@@ -17,7 +17,6 @@ from typing import Any
 from harness.errors import UsageError
 from harness.inputs.code import place, said
 from harness.inputs.search_path import admit_users_modules
-from harness.renamed import adapted, current
 
 # Attributes that a class given as module:Class must have.
 _REQUIRED = {
@@ -38,7 +37,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     caller knows beside them.
     """
     found = _registered(group)
-    name = name if name in found else current(group, name)
+    name = name if name in found else _compat().current_name(group, name)
     kind = group.rpartition(".")[2].removesuffix("s")
     if name in found:
         try:
@@ -58,7 +57,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
         if not isinstance(made, type):
             raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
-        made = adapted(kind, made)
+        made = _compat().adapt(kind, made)
         lacking = [each for each in _REQUIRED[kind] if not hasattr(made, each)]
         if lacking:
             advice = "".join(f": {_ADVICE[each]}" for each in lacking if each in _ADVICE)
@@ -80,6 +79,11 @@ def meant(name: str, known: Iterable[str]) -> str:
 def names(group: str) -> list[str]:
     """Return the names that are registered in an entry point group, sorted."""
     return sorted(_registered(group))
+
+
+def _compat() -> Any:
+    """Return the module that adapts the names and classes of earlier releases."""
+    return _registered("harness.compat")["plugins"].load()
 
 
 @functools.cache

@@ -13,11 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, Protocol, runtime_checkable
+from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from harness import renamed
 from harness.clients import Credentials, RedisConnection
 from harness.history.events import (
     DifferentKey,
@@ -586,7 +585,3 @@ class HasAudit(Target, Protocol):
         """Return the entries of all logs, and for each log digests of nodes, copies and snapshots,
         after the last write; `Digests.error` is set if a log could not be read."""
         ...
-
-
-if not TYPE_CHECKING:
-    __getattr__ = renamed.names(__name__)

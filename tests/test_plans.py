@@ -12,7 +12,7 @@ import pytest
 
 from harness import campaign
 from harness.cli import run_command
-from harness.earlier import complete, draw_plan  # which find faults by name
+from harness.compat.adapters import complete, draw_plan  # which find faults by name
 from harness.errors import UsageError
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import Plan, PlannedFault

@@ -8,7 +8,3 @@ checks a history file.
 
     verdict = linearizability.check(history, Register())
 """
-
-from harness.renamed import names
-
-__getattr__ = names(__name__)

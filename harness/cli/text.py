@@ -7,12 +7,10 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING
 from unicodedata import combining, east_asian_width
 
 import click
 
-from harness import renamed
 from harness.cli import screen
 from harness.cli.stdout import Lasting as Lasting  # was defined here
 from harness.printing import COLOUR as COLOUR  # was defined here
@@ -108,7 +106,3 @@ def _fitting(line: str, room: int) -> str:
         if room < 0:
             return line[:place]
     return line
-
-
-if not TYPE_CHECKING:  # mypy must not accept the old names
-    __getattr__ = renamed.names(__name__)

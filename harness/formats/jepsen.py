@@ -10,11 +10,10 @@ import re
 import reprlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
-from harness import renamed
 from harness.errors import HistoryError
 from harness.formats import edn, etcd, nested, numbers
 from harness.formats.fields import is_nemesis
@@ -131,7 +130,3 @@ def _elements(values: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any]]:
             yield from ((line, each) for each in value)
         else:
             yield line, value
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
-from harness import renamed
 from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
 from harness.nemesis.selection import in_order
@@ -56,7 +54,3 @@ def named(text: str, commands: Mapping[str, str] = NO_COMMANDS) -> list[Fault]:
         found = fault(name, commands)
         by_name[found.name] = found
     return list(by_name.values())
-
-
-if not TYPE_CHECKING:
-    __getattr__ = renamed.names(__name__)

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 from msgspec.structs import replace
 
-from harness import renamed
 from harness.checkers.claims.acknowledged import Effect
 from harness.checkers.claims.log_audit import LogAudit, Traced
 from harness.checkers.verdict import Checker
@@ -309,7 +308,3 @@ def final_reads(keys: list[int], asked: Any = None, f: str = "read") -> Generato
 def try_again(make: Callable[[], Generator]) -> Generator:
     """Repeat an invocation until it is ok, up to `FINAL_TRIES` times, `FINAL_STEP_NS` apart."""
     return UntilOk(Delay(Cycle(make, times=FINAL_TRIES), FINAL_STEP_NS))
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
-from harness import renamed
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.clients import Form, RedisConnection, replies, transaction, with_role
@@ -188,7 +186,3 @@ class Register:
             return op.completed("fail", error="WATCH abort")
         replies.ok("SET", result[0])
         return op.completed("ok", value=[key, [old, new, old]])
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

@@ -6,13 +6,12 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness import renamed
 from harness.checkers.claims.aborts import AbortedForAReason
 from harness.checkers.claims.isolation import StrongestLevel
 from harness.checkers.linearizability import Linearizable
@@ -271,7 +270,3 @@ async def _is_read_only(connection: RedisConnection) -> bool:
         return "slave_read_only:0" not in str(await connection.call("INFO", "replication"))
     except rx.ResponseError:
         return False  # nobody may ask
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

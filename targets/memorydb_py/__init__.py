@@ -6,7 +6,3 @@ puts the parts of a process together, and `__main__` runs one. Of harness, all t
 than the `Host` protocol. The rest faces the harness: `target` is where to begin. The commands are
 `targets.engine`'s.
 """
-
-from harness.renamed import names
-
-__getattr__ = names(__name__)

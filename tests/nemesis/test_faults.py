@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.earlier import chosen as chosen_by_name
+from harness.compat.adapters import chosen as chosen_by_name
 from harness.environments.external import ExternalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed, UsageError

@@ -233,7 +233,9 @@ def test_importing_the_library_loads_nothing_else() -> None:
         " or m in ('redis', 'networkx', 'jinja2')))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "['harness', 'harness.renamed']"
+    assert done.stdout.strip() == str(
+        ["harness", "harness.compat", "harness.compat.imports", "harness.compat.old_names"]
+    )
 
 
 @pytest.fixture

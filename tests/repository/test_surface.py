@@ -13,7 +13,7 @@ from tests.support.compatibility import missing, split, unfit
 from tests.support.surface import GONE, Lines, fields, losses, read, renewed
 
 LISTED = read(surface.LIST.read_text())
-HOW = "keep it working (see harness/renamed.py), or list it under [gone] in surface.txt"
+HOW = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
 # The beginning of the SHA-256 of each file in released/, so that none is edited or deleted by a
 # renaming across the tree.
 RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8338e1cabcc9"}

@@ -93,6 +93,7 @@ def test_each_rule_for_source_files_reports_its_violation() -> None:
 
 def test_entry_points_are_those_of_the_project_file() -> None:
     declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]
+    declared.pop("harness.compat")
     declared.pop("pytest11")  # other packages have some, too; the plugin has a test of its own
     for group, entries in declared.items():
         found = {e.name: e.value for e in entry_points(group=group)}

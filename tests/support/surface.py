@@ -12,7 +12,7 @@ import, the types of pytest fixtures, and those that have moved. Exported, docum
 classes count with all their public members. `tests.support.compatibility` explains a line.
 
 The surface is read from the imported code. griffe compares sources statically: it reports the old
-names that `harness.renamed` provides as removed, and misses a new required field of a struct.
+names that `harness.compat` provides as removed, and misses a new required field of a struct.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from unittest import mock
 import click
 import msgspec
 
+from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
 from harness.registry import load, names
-from harness.renamed import TABLE
 from tests.support.compatibility import REQUIRED, demanded, missing, split
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -389,7 +389,7 @@ def today(root: Path = ROOT) -> Lines:
     from harness.testing import control
     from harness.violations import TYPES
 
-    moved = [old.replace(":", ".") for old in TABLE if "/" not in old]
+    moved = [old.replace(":", ".") for old in (*MODULES, *NAMES)]
     sources = [path for name in OURS for path in root.glob(f"{name}/**/*.py")]
     known = {"unreachable": verdicts.UNREACHABLE, "wrong usage": verdicts.USAGE,
              "crash": verdicts.CRASH, "interrupted": verdicts.INTERRUPTED}  # fmt: skip
@@ -457,7 +457,7 @@ def by_name(section: str, listed: Iterable[str], now: Iterable[str]) -> dict[str
         option, equals, _ = name.partition("=")
         if section == "commands" and equals and option in found and option not in options:
             found[name] = name
-        if section == "entry points" and name in TABLE:
+        if section == "entry points" and name in ENTRY_POINTS:
             found[name] = name
     return found
 

@@ -9,11 +9,10 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence, Set
 from itertools import accumulate
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from harness import renamed
 from harness.checkers.claims.log_audit import Traced
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
@@ -191,7 +190,3 @@ class Measurement:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         return replace(self._checker.check(recorded), judged=False)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = renamed.names(__name__)

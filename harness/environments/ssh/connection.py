@@ -17,9 +17,8 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from harness import renamed
 from harness.environments.shell import SCRIPT_S
 from harness.environments.ssh.configured import Login, configured
 from harness.environments.ssh.way import Way
@@ -234,7 +233,3 @@ def _read(receive: Callable[[int], bytes], end: str, deadline: float) -> tuple[b
             return found[: ended.start()], ended[1]
         if time.monotonic() > deadline:
             raise TimeoutError(f"the command on the SSH host timed out after {SCRIPT_S:g} s")
-
-
-if not TYPE_CHECKING:  # what is gone is no name for mypy
-    __getattr__ = renamed.names(__name__)

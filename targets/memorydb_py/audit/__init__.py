@@ -5,7 +5,3 @@ the others (`collector`), and the log is replayed (`reconstruction`). Nodes and 
 the data that this makes (`auditor`). As the log is trimmed while a run goes on, it is also read
 meanwhile. Entries that were trimmed unread are an error of the audit, and not passed over.
 """
-
-from harness.renamed import names
-
-__getattr__ = names(__name__)

@@ -6,39 +6,39 @@ import importlib
 import sys
 import warnings
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from harness import Run, campaign
 from harness.cli import run_command
 from harness.clients import WrongReply
+from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
+from harness.compat.plugins import current_name
 from harness.history import History, Op
 from harness.history.record import TargetInfo
 from harness.models.register import CasRegister
 from harness.registry import names
-from harness.renamed import TABLE, current
 from harness.running.resolving import make_workload
 from harness.spec import Spec
 
-ENTRIES = [old for old in TABLE if "/" in old]
-PYTHON = [old for old in TABLE if "/" not in old]
 OLD = "ignore:.* has been renamed to :DeprecationWarning"
 
 
-@pytest.mark.parametrize("old", ENTRIES)
+@pytest.mark.parametrize("old", ENTRY_POINTS)
 def test_an_old_name_on_the_command_line_means_one_that_is_registered(old: str) -> None:
     group, _, name = old.partition("/")
     assert name not in names(group)
-    assert TABLE[old].now in names(group)
+    assert ENTRY_POINTS[old] in names(group)
 
 
-@pytest.mark.parametrize("old", PYTHON)
+@pytest.mark.parametrize("old", [*MODULES, *NAMES])
 def test_an_old_import_warns_once_and_names_what_there_is_now(old: str) -> None:
     module, _, name = old.partition(":")
-    place, _, successor = TABLE[old].now.partition(":")
+    place, _, successor = (MODULES | NAMES)[old].partition(":")
     found = importlib.import_module(place)
     assert not successor or hasattr(found, successor)
-    if name and module not in TABLE:
+    if name and module not in MODULES:
         vars(importlib.import_module(module)).pop(name, None)  # as if for the first time
     else:
         sys.modules.pop(module, None)
@@ -48,8 +48,8 @@ def test_an_old_import_warns_once_and_names_what_there_is_now(old: str) -> None:
         warnings.simplefilter("always")
         exec(f"from {module} import {name}" if name else f"import {module}", {})
     said = [str(each.message) for each in caught]
-    whole = TABLE[module].now if module in TABLE else TABLE[old].now
-    warned = module if module in TABLE else old
+    whole = MODULES[module] if module in MODULES else NAMES[old]
+    warned = module if module in MODULES else old
     assert said == [f"{warned} has been renamed to {whole}".replace(":", ".")]
     assert caught[0].category is DeprecationWarning
     assert caught[0].filename == "<string>", "the line that has to change"
@@ -61,21 +61,30 @@ def test_the_printing_helpers_of_release_0_3_can_be_imported(name: str) -> None:
         assert hasattr(importlib.import_module("harness.cli.text"), name)
 
 
+@pytest.mark.filterwarnings(OLD)
+def test_patching_an_old_module_patches_its_replacement() -> None:
+    current = importlib.import_module(MODULES["harness.versions"])
+    original = current.versions
+    with mock.patch("harness.versions.versions") as patched:
+        assert current.versions is patched
+    assert current.versions is original
+
+
 def test_what_never_was_is_no_old_name() -> None:
     with pytest.raises(ImportError, match="cannot import name 'Nowhere'"):
         exec("from harness.generators import Nowhere", {})
 
 
 def test_a_name_on_the_command_line_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
-    current.cache_clear()
+    current_name.cache_clear()
     for _ in range(2):
-        assert current("harness.workloads", "transactions") == "rw-register"
-        assert current("harness.targets", "targets.vanilla:Redis") == (
+        assert current_name("harness.workloads", "transactions") == "rw-register"
+        assert current_name("harness.targets", "targets.vanilla:Redis") == (
             "targets.replicated.vanilla:Redis"
         )
-        assert current("harness.models", "transactions") == "transactions"
-        assert current("harness.targets", "redis") == "redis"
-        assert current("harness.targets", "mine.own:Database") == "mine.own:Database"
+        assert current_name("harness.models", "transactions") == "transactions"
+        assert current_name("harness.targets", "redis") == "redis"
+        assert current_name("harness.targets", "mine.own:Database") == "mine.own:Database"
     assert capsys.readouterr().err.splitlines() == [
         "note: the workload transactions has been renamed to rw-register",
         "note: the target targets.vanilla:Redis has been renamed to "
@@ -173,7 +182,7 @@ def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
 def test_old_names_on_the_command_line_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    current.cache_clear()
+    current_name.cache_clear()
     words = ("run", "--env", "simulated", "--time-limit", "3", "--results", str(tmp_path))
     old = ("--target", "targets.redis_model:RedisModel", "--workload", "transactions")
     assert run_command([*words, *old]) == 0

@@ -12,15 +12,12 @@ from typing import Any
 
 import msgspec
 
-from harness.renamed import names
 from harness.targets import TargetInfo
 from targets.replicated.operator import OperatorFailover
 
-__getattr__ = names(__name__)
-
 
 class Operated(OperatorFailover):
-    """See the module's text."""
+    """The first release's base class for a primary with replicas."""
 
     def __init_subclass__(cls, **arguments: Any) -> None:
         super().__init_subclass__(**arguments)

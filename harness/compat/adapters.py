@@ -1,8 +1,4 @@
-"""What programs written for earlier releases expect, made of today's parts.
-
-A name stands here if what it means today takes other arguments, or is built in another way;
-`harness.renamed` finds it for the old module. New code needs none of this.
-"""
+"""Functions and classes with the arguments of earlier releases; see `old_names.ADAPTERS`."""
 
 from __future__ import annotations
 

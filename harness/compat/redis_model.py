@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from harness.host import Host
-from harness.renamed import names
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
 from targets.replicated.redis_model.settings import Settings
-
-__getattr__ = names(__name__)
 
 
 async def serve(host: Host, settings: Settings, primary: str | None) -> None:

@@ -1,0 +1,116 @@
+"""An import hook that serves the names in `old_names`, with a `DeprecationWarning`.
+
+A module that is gone becomes an alias without a file, so the source tree shows only current code. A
+module that has lost names gets a `__getattr__` when it is imported. Aliases written into each
+module would need no hook, but nothing could check that they are complete.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+import warnings
+from importlib.machinery import ModuleSpec
+from types import CodeType, ModuleType
+from typing import Any, Final
+
+from harness.compat.old_names import ADAPTERS, MODULES, NAMES
+
+_MODULES_WITH_OLD_NAMES: Final = frozenset(name.partition(":")[0] for name in NAMES)
+
+
+def install() -> None:
+    """Install the hook. It comes first, so that it also sees modules that still have a file."""
+    sys.meta_path.insert(0, _Finder())
+
+
+class _Finder:
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        if name not in MODULES and name not in _MODULES_WITH_OLD_NAMES:
+            return None
+        finders = (each for each in sys.meta_path if not isinstance(each, _Finder))
+        spec = next(filter(None, (each.find_spec(name, path, target) for each in finders)), None)
+        if name not in MODULES:
+            if spec is not None:
+                spec.loader = _ExtendingLoader(spec.loader)  # type: ignore[assignment]
+            return spec
+        if spec is not None and spec.has_location:  # a user's module in a folder `targets`
+            return spec
+        # Any alias may have been a package, except the `__main__` of one, which runpy rejects.
+        is_package = not name.endswith(".__main__")
+        return ModuleSpec(name, _AliasLoader(), is_package=is_package)  # type: ignore[arg-type]
+
+
+class _Alias(ModuleType):
+    """A module that is gone. Attributes are read from its replacement, and also written to it, so
+    that `mock.patch` with the old name still takes effect."""
+
+    def __getattr__(self, name: str) -> Any:
+        if f"{self.__name__}:{name}" in NAMES:
+            return _resolve(f"{self.__name__}:{name}")
+        if name.startswith("__") or f"{self.__name__}.{name}" in MODULES:
+            raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
+        return getattr(importlib.import_module(MODULES[self.__name__]), name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name.startswith("__") or isinstance(value, _Alias):  # set by the import system
+            super().__setattr__(name, value)
+            return
+        default = f"{MODULES[self.__name__]}:{name}"
+        module, _, name = NAMES.get(f"{self.__name__}:{name}", default).partition(":")
+        setattr(importlib.import_module(module), name, value)
+
+    def __delattr__(self, name: str) -> None:
+        if name in vars(self):
+            super().__delattr__(name)
+        else:
+            delattr(importlib.import_module(MODULES[self.__name__]), name)
+
+
+class _AliasLoader:
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        return _Alias(spec.name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        _warn(module.__name__, MODULES[module.__name__])
+
+    def get_code(self, name: str) -> CodeType:
+        """Return the program that `python -m` runs for an old name."""
+        source = f"import runpy; runpy.run_module({MODULES[name]!r}, run_name='__main__')"
+        return compile(source, f"<{name}>", "exec")
+
+
+class _ExtendingLoader:
+    """Wraps the loader of a module that has lost names."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        def old_name(name: str) -> Any:
+            old = f"{module.__name__}:{name}"
+            if old not in NAMES:
+                raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+            _warn(old, NAMES[old])
+            found = _resolve(old)
+            setattr(module, name, found)  # warn only once
+            return found
+
+        self._loader.exec_module(module)
+        module.__getattr__ = old_name  # type: ignore[method-assign]
+
+
+def _resolve(old: str) -> Any:
+    module, _, name = NAMES[old].partition(":")
+    if old in ADAPTERS:
+        module, name = ADAPTERS[old], old.partition(":")[2]
+    return getattr(importlib.import_module(module), name)
+
+
+def _warn(old: str, new: str) -> None:
+    """Warn about the line that imports or uses the old name."""
+    message = f"{old} has been renamed to {new}".replace(":", ".")
+    warnings.warn(message, DeprecationWarning, stacklevel=3)

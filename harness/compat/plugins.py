@@ -1,0 +1,33 @@
+"""The hooks of `harness.registry` for classes that were written for an earlier release."""
+
+from __future__ import annotations
+
+import functools
+
+from harness.compat.old_names import ADAPTERS, ENTRY_POINTS, MODULES, NAMES
+from harness.printing import echo
+
+
+@functools.cache
+def current_name(group: str, name: str) -> str:
+    """Return the current name of an entry point or a `module:Class`. Print a note, once, if it has
+    changed."""
+    module, _, attribute = name.partition(":")
+    new = NAMES.get(name) if attribute else ENTRY_POINTS.get(f"{group}/{name}")
+    if new is None and attribute and module in MODULES:
+        new = f"{MODULES[module]}:{attribute}"
+    if new is None or name in ADAPTERS:
+        return name
+    kind = group.rpartition(".")[2].removesuffix("s")
+    echo(f"note: the {kind} {name} has been renamed to {new}", err=True)
+    return new
+
+
+def adapt(kind: str, plugin: type) -> type:
+    """Return a user's class, with the members that were added to its interface since it was
+    written. `kind`: "workload", "target", "fault", "environment" or "model"."""
+    if kind == "workload" and hasattr(plugin, "apply") and not hasattr(plugin, "keys_of"):
+        from harness.compat.adapters import workload  # slow to import, and rarely needed
+
+        return workload(plugin)
+    return plugin
