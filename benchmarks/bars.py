@@ -79,7 +79,7 @@ REQUESTS = {
 
 def reference(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
     """Yield pairs of commands: the time of a node, without that of its log, and of redis-server."""
-    from harness.bench.servers import running
+    from harness.redis.bench.servers import running
 
     ours, peer = stack.enter_context(running(("memorydb", "redis"), folder))
     for name, (depth, requests) in REQUESTS.items():
@@ -134,20 +134,20 @@ async def loop(count: int) -> None:
 
 def simulation(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:
     """Yield two simulated seconds of the reference beside asyncio, and their verdict."""
-    from harness import Run, Spec, campaign
+    from harness import Run, Spec, pipeline
 
     spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=2 / less)
     runs = [Run(folder / "run-0")]
-    campaign.execute(spec, runs[0])
+    pipeline.execute(spec, runs[0])
 
     def run() -> None:
         runs.append(Run(folder / f"run-{len(runs)}"))
-        campaign.execute(spec, runs[-1])
+        pipeline.execute(spec, runs[-1])
 
     peer = partial(cost, lambda: asyncio.run(loop(10_000 // less)))
     yield Pair("simulated run", partial(cost, run), peer)
     peer = partial(cost, partial(python, 100_000 // less))
-    yield Pair("judging it", partial(cost, lambda: campaign.judge(runs[0])), peer)
+    yield Pair("judging it", partial(cost, lambda: pipeline.judge(runs[0])), peer)
 
 
 def linearizability(less: int, folder: Path, stack: ExitStack) -> Iterator[Pair]:

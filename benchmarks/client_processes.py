@@ -15,7 +15,7 @@ import resource
 import tempfile
 from pathlib import Path
 
-from harness import campaign
+from harness import pipeline
 from harness.history.operations import Op
 from harness.results import Run
 from harness.running.events import Event, PhaseBegan
@@ -53,7 +53,7 @@ def measure(processes: int | None, seconds: float) -> str:
                 client_processes=processes)  # fmt: skip
     meter = Meter()
     with tempfile.TemporaryDirectory() as folder:
-        campaign.execute(spec, Run(Path(folder) / "run"), listeners=[meter])
+        pipeline.execute(spec, Run(Path(folder) / "run"), listeners=[meter])
     began, written, ended = (meter.times[name] for name in ("drive", "written", "heal"))
     each_us = 1e6 / meter.operations
     rate = f"{meter.operations / seconds:,.0f} a second"

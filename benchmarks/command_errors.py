@@ -17,16 +17,16 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from harness import campaign
-from harness.checkers.claims.commands import error_in
+from harness import pipeline
 from harness.history.operations import Pair
+from harness.redis.checkers.commands import error_in
+from harness.redis.workloads.command_arguments import HOMES
+from harness.redis.workloads.command_docs import read_docs
+from harness.redis.workloads.command_generator import LONG_TIMES, Drawer
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from harness.verdicts import WORDS
-from harness.workloads.command_arguments import HOMES
-from harness.workloads.command_docs import read_docs
-from harness.workloads.command_drawing import LONG_TIMES, Drawer
-from targets.engine.model import CommandModel
+from targets.engine.models.sequential import CommandModel
 
 TARGETS = {"simulated": "memorydb", "local": "redis"}
 CODES = ("WRONGTYPE", "NOGROUP", "BUSYGROUP")
@@ -93,8 +93,8 @@ def main() -> None:
                 target=TARGETS[given.env], environment=given.env, workload="commands",
                 nemesis="none", time_limit_s=given.seconds, seed=seed,
             )  # fmt: skip
-            campaign.execute(spec, folder)
-        judged = campaign.judge(folder)
+            pipeline.execute(spec, folder)
+        judged = pipeline.judge(folder)
         server = judged.record.target.version
         errors = list(occurred(judged.recorded.pairs, CommandModel.of(server)))
         found.update(errors)

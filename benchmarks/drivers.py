@@ -17,12 +17,12 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from harness import campaign
-from harness.application.checking.checks import LOST
-from harness.checkers.claims.driver import TWICE
-from harness.drivers import BUILT_IN
+from harness import pipeline
 from harness.errors import HarnessError
 from harness.history.record import Plan, PlannedFault, Results
+from harness.redis.application.checking.checks import LOST
+from harness.redis.checkers.driver import TWICE
+from harness.redis.drivers import BUILT_IN
 from harness.results import plan_run
 from harness.running.resolving import resolved
 from harness.spec import Spec
@@ -64,7 +64,7 @@ def measure(driver: str, target: str, fault: str, folder: Path, seed: int) -> st
         Spec(target=target, driver=driver, time_limit_s=seconds, seed=seed, options=DURABLE)
     )
     try:
-        results = campaign.run(spec, plan_run(folder, spec.directory_name), plan=plan)
+        results = pipeline.run(spec, plan_run(folder, spec.directory_name), plan=plan)
     except HarnessError as e:
         print(e, file=sys.stderr)
         return "–"

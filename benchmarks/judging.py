@@ -16,7 +16,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from harness import campaign
+from harness import pipeline
 from harness.registry import names
 from harness.results import Run, plan_run
 from harness.running.resolving import workload_of
@@ -28,14 +28,14 @@ TARGETS = {"simulated": "memorydb", "local": "redis"}
 
 
 def record(folder: Run, spec: Spec) -> None:
-    campaign.execute(spec, folder)
+    pipeline.execute(spec, folder)
 
 
 def cost(folder: Run) -> str:
     """Judge a recorded run and return its cell."""
-    campaign.judge(folder)  # imports what it needs, which takes longer than a short run
+    pipeline.judge(folder)  # imports what it needs, which takes longer than a short run
     began = time.process_time()
-    judged = campaign.judge(folder)
+    judged = pipeline.judge(folder)
     operations = len(judged.recorded.pairs)
     us = (time.process_time() - began) * 1e6 / operations
     cell = f"{us:.0f} µs, {operations:,}"
@@ -46,7 +46,7 @@ def cost(folder: Run) -> str:
     return cell
 
 
-def slowest(judged: campaign.Judged) -> str:
+def slowest(judged: pipeline.Judged) -> str:
     """Return the workload's claim that takes longest, with its part of the cost."""
     record = judged.record
     workload = workload_of(record)

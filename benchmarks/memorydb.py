@@ -26,10 +26,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.bench.servers import Server, running
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
+from harness.redis.bench.servers import Server, running
 from targets.memorydb_py.target import MemoryDB
 
 KEYS = 10_000

@@ -23,12 +23,12 @@ from typing import Any, NamedTuple
 
 import redis.exceptions as rx
 
-from harness.binaries import find_server
-from harness.clients import Credentials, RedisConnection
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.host import Address
-from harness.targets import TargetOptions
+from harness.redis.binaries import find_server
+from harness.redis.client import Credentials, RedisConnection
 from harness.topology import SLOTS, slot_of
 from targets.memorydb_py.target import MemoryDB
 

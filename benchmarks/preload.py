@@ -18,9 +18,9 @@ from collections.abc import Iterator
 
 import redis
 
-from harness.binaries import find_server
 from harness.environments.ports import Ports
 from harness.environments.preload.orders import DATA, library
+from harness.redis.binaries import find_server
 
 # The command, how many are sent at once, and appendfsync.
 CASES = [("GET", 1, "everysec"), ("SET", 1, "everysec"), ("SET", 16, "everysec"),

@@ -18,10 +18,10 @@ from pathlib import Path
 
 from memorydb import FIRST, benchmark, cpu_s
 
+from harness.db import Target, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.registry import load
-from harness.targets import Target, TargetOptions
 
 # By pipeline: the most microseconds of processor time a request that recording may add.
 BARS = {1: 10.0, 16: 2.0}

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import redis
 
-from harness.bench.servers import free_ports, serves
+from harness.redis.bench.servers import free_ports, serves
 
 KEYS = 1_000_000
 TAIL = 50_000  # SETs after the snapshot, at most as many as before

@@ -31,7 +31,7 @@ import msgspec
 from selenium import webdriver
 from selenium.webdriver import Chrome
 
-from harness import campaign
+from harness import pipeline
 from harness.history.files import HistoryWriter
 from harness.history.operations import Op
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
@@ -135,9 +135,9 @@ def peak_mb() -> float:
 def written(folder: Path) -> dict[str, float]:
     """Judge and report a run; return what it cost."""
     began = time.process_time()
-    judged = campaign.judge(Run(folder))
+    judged = pipeline.judge(Run(folder))
     told, before = time.process_time(), peak_mb()
-    campaign.report(judged)
+    pipeline.report(judged)
     return {
         "operations": len(judged.recorded.pairs),
         "judge": told - began,

@@ -16,10 +16,10 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed
+from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
-from harness.targets import TargetOptions
+from harness.redis.client import ConnectFailed
 from targets.memorydb_py.node.election import JITTER_MS
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import WATCH_S

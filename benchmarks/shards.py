@@ -18,9 +18,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
 
 SHARDS = (1, 3, 6)

@@ -19,7 +19,7 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.campaign import execute
+from harness.pipeline import execute
 from harness.results import Run
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel

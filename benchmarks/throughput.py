@@ -24,19 +24,19 @@ from typing import Any
 
 from redis.asyncio import Redis
 
-from harness.clients import DatabaseClient, RedisConnection
+from harness.db import Target, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.generators import TimeLimit, seconds
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import Nemesis
 from harness.nemesis.system import System
+from harness.redis.client import DatabaseClient, RedisConnection
 from harness.registry import load
 from harness.running.interpreter import Interpreter
 from harness.running.resolving import make_workload
 from harness.spec import Spec
 from harness.streams import stream
-from harness.targets import Target, TargetOptions
 from harness.topology import Topology
 from harness.workloads.register import _CAS
 

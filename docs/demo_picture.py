@@ -11,9 +11,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from harness.demo import SIDES
-from harness.demo.drawing import picture
-from harness.demo.outcome import panels_of, play
+from harness.redis.demo import SIDES
+from harness.redis.demo.drawing import picture
+from harness.redis.demo.outcome import panels_of, play
 from harness.results import plan_run
 
 

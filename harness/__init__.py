@@ -23,14 +23,11 @@ from harness.compat import imports as _old_imports
 _old_imports.install()
 
 if TYPE_CHECKING:
-    from harness.campaign import execute, run
-    from harness.campaign import judge as judge_run
-    from harness.campaign import report as report_run
     from harness.checkers.isolation import check as check_isolation
     from harness.checkers.linearizability import Linearizable
     from harness.checkers.linearizability import check as check_linearizable
     from harness.checkers.verdict import Checker
-    from harness.clients import RedisConnection, with_role
+    from harness.db import Target, TargetInfo, TargetOptions
     from harness.environments.protocol import Environment, EnvironmentOptions, ProcessSpec
     from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
     from harness.generators import Context, Generator, Step, invocation
@@ -49,26 +46,29 @@ if TYPE_CHECKING:
         Traits,
     )
     from harness.nemesis.system import System
+    from harness.pipeline import execute, run
+    from harness.pipeline import judge as judge_run
+    from harness.pipeline import report as report_run
+    from harness.redis.client import RedisConnection, with_role
     from harness.registry import load
     from harness.report.data import document
     from harness.results import Run, find_run, plan_run
     from harness.spec import Spec
-    from harness.targets import Target, TargetInfo, TargetOptions
     from harness.workloads.base import Workload, WorkloadOptions
 
 # Public name -> (module, name there). A module of the package with the same name would hide it.
 _EXPORTS: dict[str, tuple[str, str]] = {
     "check_isolation": ("harness.checkers.isolation", "check"),
     "check_linearizable": ("harness.checkers.linearizability", "check"),
-    "judge_run": ("harness.campaign", "judge"),
-    "report_run": ("harness.campaign", "report"),
+    "judge_run": ("harness.pipeline", "judge"),
+    "report_run": ("harness.pipeline", "report"),
     **{
         name: (module, name)
         for module, names in {
-            "harness.campaign": ("execute", "run"),
+            "harness.pipeline": ("execute", "run"),
             "harness.checkers.linearizability": ("Linearizable",),
             "harness.checkers.verdict": ("Checker",),
-            "harness.clients": ("RedisConnection", "with_role"),
+            "harness.redis.client": ("RedisConnection", "with_role"),
             "harness.environments.protocol": ("Environment", "EnvironmentOptions", "ProcessSpec"),
             "harness.errors": ("EnvironmentFailed", "HarnessError", "HistoryError", "UsageError"),
             "harness.generators": ("Context", "Generator", "Step", "invocation"),
@@ -85,7 +85,7 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.report.data": ("document",),
             "harness.results": ("Run", "find_run", "plan_run"),
             "harness.spec": ("Spec",),
-            "harness.targets": ("Target", "TargetInfo", "TargetOptions"),
+            "harness.db": ("Target", "TargetInfo", "TargetOptions"),
             "harness.workloads.base": ("Workload", "WorkloadOptions"),
         }.items()
         for name in names

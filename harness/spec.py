@@ -12,10 +12,10 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import PORT, read
 from harness.inputs.credentials import login_of
+from harness.inputs.placement import Place as Place  # was made here, as `environment_of`
+from harness.inputs.placement import environment_of as environment_of
+from harness.inputs.placement import named, naming
 from harness.inputs.typed import listed, seconds
-from harness.place import Place as Place  # was made here, as `environment_of`
-from harness.place import environment_of as environment_of
-from harness.place import named, naming
 
 NODES = 3
 ALL, NONE = "all", "none"  # of `nemesis`

@@ -9,9 +9,9 @@ from typing import Any, Generic, TypeVar
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, LoginRefused, NotDone
+from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 
 POLL_S = 0.02
 T = TypeVar("T")

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, settings
 
-from harness.binaries import find_server, version_of, wheel_binaries
 from harness.errors import UsageError
+from harness.redis.binaries import find_server, version_of, wheel_binaries
 from tests.support.exploration import EXPLORING, SEED, amount
 
 if TYPE_CHECKING:

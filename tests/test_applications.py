@@ -15,10 +15,8 @@ from urllib.parse import quote, quote_plus
 import pytest
 from click.testing import CliRunner
 
-from harness import campaign
-from harness.application.running.program import Program
-from harness.application.running.variables import LEADING, variables
-from harness.checkers.claims.exit_code import ExitCode
+from harness import pipeline
+from harness.checkers.health.exit_code import ExitCode
 from harness.cli.commands import cli
 from harness.cli.run import make_spec
 from harness.environments.protocol import PRIMARY
@@ -28,6 +26,8 @@ from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
+from harness.redis.application.running.program import Program
+from harness.redis.application.running.variables import LEADING, variables
 from harness.results import Run
 from harness.running.hiding import Hider
 from harness.spec import Spec
@@ -292,9 +292,9 @@ def test_a_verdict_that_is_interrupted_is_not_begun_again(
         begun.append(folder)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(campaign, "execute", lambda *given, **named: None)
-    monkeypatch.setattr(campaign, "judge", judge)
+    monkeypatch.setattr(pipeline, "execute", lambda *given, **named: None)
+    monkeypatch.setattr(pipeline, "judge", judge)
     (tmp_path / "history.jsonl").touch()
     with pytest.raises(KeyboardInterrupt):
-        campaign.run(Spec(), Run(tmp_path))
+        pipeline.run(Spec(), Run(tmp_path))
     assert len(begun) == 1

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.history.events import ClocksSeen
 from harness.history.files import read_history
 from harness.history.recorded import Recorded
-from harness.probes.clocks import union
+from harness.redis.probes.clocks import union
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.live import redis_server
@@ -54,7 +54,7 @@ def test_keys_that_expire_are_judged_on_a_server_that_runs_already(
     with redis_server(tmp_path / "data") as port:
         spec = Spec(addresses=f"127.0.0.1:{port}", time_limit_s=4, seed=1, **workload)
         run = plan_run(tmp_path / "results", spec.directory_name)
-        results = campaign.run(spec, run)
+        results = pipeline.run(spec, run)
     assert results.valid is True, results.why
     (seen,) = Recorded(read_history(run.history)[0]).events.of(ClocksSeen)
     low, high = seen.what.ahead["n1"]

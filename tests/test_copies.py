@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from harness.history.events import Compared
-from harness.probes import copies
-from harness.probes.copies import compare
+from harness.redis.probes import replica_data
+from harness.redis.probes.replica_data import compare
 from harness.topology import Shard
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
@@ -90,7 +90,7 @@ def replica(*commands: str, **how: Any) -> Node:
 
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(copies, "PAUSE_S", 0.0)
+    monkeypatch.setattr(replica_data, "PAUSE_S", 0.0)
 
 
 def compared(one: Node, other: Node, waited: Callable[[], float] = lambda: 0.0) -> Compared:
@@ -157,7 +157,7 @@ def test_a_difference_is_told_with_both_values(
 ) -> None:
     found = compared(primary(), replica(command))
     assert found.count == 1
-    assert found.looks == copies.LOOKS
+    assert found.looks == replica_data.LOOKS
     (told,) = found.differences
     assert (told.key, told.primary, told.node) == (key, "n1", "n2")
     assert at_primary in told.at_primary

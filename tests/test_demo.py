@@ -10,14 +10,15 @@ import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
-from harness import campaign, demo
+from harness import pipeline
 from harness.cli import run_command
-from harness.demo import SIDES, Side, drawing, vanilla
-from harness.demo.outcome import Outcome, panels_of, play
-from harness.demo.page import write_page
-from harness.demo.story import Story
-from harness.demo.transcript import Command, Transcript
 from harness.errors import EnvironmentFailed, UsageError
+from harness.redis import demo
+from harness.redis.demo import SIDES, Side, drawing, vanilla
+from harness.redis.demo.outcome import Outcome, panels_of, play
+from harness.redis.demo.page import write_page
+from harness.redis.demo.story import Story
+from harness.redis.demo.transcript import Command, Transcript
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.browsing import NARROW, Page
@@ -78,7 +79,7 @@ def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome
         faults = outcome.results.claims["coverage"].evidence["faults"]
         assert {name: its["effective"] for name, its in faults.items()} == FAULTS[outcome.side.name]
         assert outcome.results.warnings == []
-        assert campaign.judge(outcome.run).results.valid is outcome.results.valid
+        assert pipeline.judge(outcome.run).results.valid is outcome.results.valid
 
 
 def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcome]) -> None:

@@ -16,17 +16,17 @@ import pytest
 from click.testing import CliRunner
 
 import harness
-from harness.application.running.program import Program
-from harness.checkers.claims.cache import STALE
-from harness.checkers.claims.driver import INVENTED, TWICE
 from harness.cli.commands import cli
-from harness.drivers import BUILT_IN
 from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
-from harness.running.driver_lines import Answer, Driver
+from harness.redis.application.running.program import Program
+from harness.redis.checkers.client_cache import STALE
+from harness.redis.checkers.driver import INVENTED, TWICE
+from harness.redis.drivers import BUILT_IN
+from harness.redis.drivers.protocol import Answer, Driver
+from harness.redis.workloads.driver import COMMANDS
 from harness.spec import Spec
-from harness.workloads.driven import COMMANDS
 from tests.conftest import ROOT, require
 from tests.support.external_servers import ask
 from tests.support.live import redis_server

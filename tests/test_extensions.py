@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness import Plan, Run, Spec, campaign
+from harness import Plan, Run, Spec, pipeline
 from harness.cli import run_command
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import PlannedFault
@@ -60,7 +60,7 @@ def test_an_environment_has_options_of_its_own(tmp_path: Path, capsys) -> None:
     assert command(tmp_path, *env, "--env-option", "host=127.0.0.2") == 0
     run = Run(tmp_path / "latest")
     assert "--env-option host=127.0.0.2" in run.read_record().command
-    assert campaign.judge(run).results.valid is True
+    assert pipeline.judge(run).results.valid is True
     assert command(tmp_path, *env, "--env-option", "hose=127.0.0.2") == 254
     assert (
         f"hose: unknown option for --env {ENVIRONMENT} (available: host" in capsys.readouterr().err
@@ -75,7 +75,7 @@ def test_a_users_fault(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
     assert command(tmp_path, *simulated, "--nemesis", f"{FAULT},partition-client") == 0
     run = Run((tmp_path / "latest").resolve())
     assert set(run.read_record().faults) == {FAULT, "partition-client"}
-    ended = [e.what for e in campaign.judge(run).recorded.events.of(FaultEnded)]
+    ended = [e.what for e in pipeline.judge(run).recorded.events.of(FaultEnded)]
     assert any(what.fault == FAULT and what.effective for what in ended)
     assert run_command(["replay", str(run.path)]) == 0
     capsys.readouterr()
@@ -91,7 +91,7 @@ SIMULATED = Spec(
 def test_a_listener_draws_the_rate_of_each_second(tmp_path: Path) -> None:
     drawn = io.StringIO()
     run = Run(tmp_path / "run")
-    campaign.execute(SIMULATED, run, listeners=[LiveRate(drawn)])
+    pipeline.execute(SIMULATED, run, listeners=[LiveRate(drawn)])
     lines = drawn.getvalue().splitlines()
     seconds = [int(line.split()[2]) for line in lines if " s " in line]
     assert len(seconds) >= 2
@@ -108,7 +108,7 @@ def test_a_listener_that_fails_is_told_and_ends_no_run(tmp_path: Path) -> None:
         raise RuntimeError("no paper")
 
     run = Run(tmp_path / "run")
-    results = campaign.run(SIMULATED, run, say=told.append, listeners=[fails])
+    results = pipeline.run(SIMULATED, run, say=told.append, listeners=[fails])
     assert results.valid is True, results.why
     (message,) = [text for text in told if "paper" in text]
     assert message.startswith(
@@ -119,7 +119,7 @@ def test_a_listener_that_fails_is_told_and_ends_no_run(tmp_path: Path) -> None:
 def test_a_phase_of_ones_own(tmp_path: Path) -> None:
     heard: list[object] = []
     run = Run(tmp_path / "run")
-    results = campaign.run(SIMULATED, run, phases=PHASES, listeners=[heard.append])
+    results = pipeline.run(SIMULATED, run, phases=PHASES, listeners=[heard.append])
     names = [each.phase for each in heard if isinstance(each, PhaseBegan)]
     assert names.index("count-keys") == names.index("heal") + 1
     assert results.valid is True, results.why
@@ -140,7 +140,7 @@ def test_a_report_as_plain_text(tmp_path: Path, capsys: pytest.CaptureFixture[st
              "--plan", plan_file(tmp_path, *LOSSY_FAILOVER.faults))  # fmt: skip
     assert command(tmp_path, *words) == 1
     capsys.readouterr()
-    judged = campaign.judge(Run(tmp_path / "latest"))
+    judged = pipeline.judge(Run(tmp_path / "latest"))
     shown = document(judged.record, judged.results, judged.recorded)
     text = plain_text(msgspec.json.decode(msgspec.json.encode(shown)))
     assert text.startswith("INVALID: redis-model wait")
@@ -157,7 +157,7 @@ def test_a_report_as_plain_text(tmp_path: Path, capsys: pytest.CaptureFixture[st
 def nodes_by_shard(run: Run) -> dict[str, set[str]]:
     """Return the nodes that answered operations on the keys of each shard."""
     shards, found = halves(("n1", "n2", "n3", "n4")), {}
-    for pair in campaign.judge(run).recorded.pairs:
+    for pair in pipeline.judge(run).recorded.pairs:
         if pair.type == "ok" and pair.done is not None and pair.done.node is not None:
             slot = slot_of(f"h:s{pair.done.value[0]}")
             (shard,) = (shard.name for shard in shards if shard.serves(slot))
@@ -179,7 +179,7 @@ def test_two_shards_in_the_simulation(tmp_path: Path) -> None:
     run_command([*words, "--plan", str(plan)])
     run = Run((tmp_path / "latest").resolve())
     assert nodes_by_shard(run) == {"s1": {"n1"}, "s2": {"n3", "n4"}}
-    began = [e.what for e in campaign.judge(run).recorded.events.of(FaultBegan)]
+    began = [e.what for e in pipeline.judge(run).recorded.events.of(FaultBegan)]
     assert [(what.did or {}).get("new") for what in began if what.fault == "failover"] == ["n4"]
     assert [(what.did or {}).get("node") for what in began if what.fault == "pause"] == ["n2"]
     plan.write_text(
@@ -223,7 +223,7 @@ def test_the_reference_on_another_log(tmp_path: Path, nemesis: str) -> None:
              "--results", str(tmp_path))  # fmt: skip
     assert run_command(list(words)) == 0
     run = Run((tmp_path / "latest").resolve())
-    results = campaign.judge(run).results
+    results = pipeline.judge(run).results
     assert results.claims["linearizable"].valid is True
     assert results.claims["log-audit"].valid is True
     assert results.claims["log-audit"].evidence["entries"] > 100
@@ -244,7 +244,7 @@ def test_the_reference_with_an_engine_in_another_process(
          "--plan", plan_file(nothing_left, kill), "--time-limit", "6", "--rate", "100",
          "--results", str(nothing_left)]
     )  # fmt: skip
-    judged = campaign.judge(Run(nothing_left / "latest"))
+    judged = pipeline.judge(Run(nothing_left / "latest"))
     assert code == 0, judged.results.why
     ended = [e.what for e in judged.recorded.events.of(FaultEnded)]
     assert any(what.effective for what in ended)

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.history import NEMESIS, HistoryWriter, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.results import Run
@@ -109,7 +109,7 @@ def judged(
             writer.append(Op(i, i * MS, type, process, f, value, None, "n1" if answered else None,
                              "primary" if answered else None))  # fmt: skip
     writer.close()
-    return campaign.judge(Run(folder)).results
+    return pipeline.judge(Run(folder)).results
 
 
 @pytest.mark.parametrize("name", HISTORIES)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import ProcessSpec, Spec, campaign
+from harness import ProcessSpec, Spec, pipeline
 from harness.environments.simulated import SimulatedEnvironment
 from harness.history.events import Ended, InvariantBroken
 from harness.host import Host
@@ -48,11 +48,11 @@ def breaks(monkeypatch: pytest.MonkeyPatch):
     return arrange
 
 
-def simulated(folder: Path, **given) -> campaign.Judged:
+def simulated(folder: Path, **given) -> pipeline.Judged:
     spec = Spec(target="memorydb", environment="simulated", workload="set", seed=1, rate=50,
                 time_limit_s=3, **given)  # fmt: skip
-    campaign.run(spec, Run(folder))
-    return campaign.judge(Run(folder))
+    pipeline.run(spec, Run(folder))
+    return pipeline.judge(Run(folder))
 
 
 @pytest.mark.parametrize("nemesis", ["none", "kill,partition"])
@@ -121,8 +121,8 @@ def test_a_run_on_real_processes_goes_on(tmp_path: Path, monkeypatch: pytest.Mon
     binary = str(server("redis-7.0", "redis-6.2"))
     folder = Run(tmp_path / "run")
     spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)
-    results = campaign.run(spec, folder, listeners=[kill_when_clients_start])
+    results = pipeline.run(spec, folder, listeners=[kill_when_clients_start])
     assert results.valid is False
     assert results.why.startswith("invariants: 1 server invariant was violated: n3 ")
     assert f"n3 violated an internal invariant: {RULE}" in results.why
-    assert campaign.judge(folder).recorded.final_index is not None
+    assert pipeline.judge(folder).recorded.final_index is not None

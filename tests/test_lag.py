@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaign import execute
 from harness.history import read_history
 from harness.history.events import FaultBegan, LagSeen
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from harness import campaign
+from harness import pipeline
 from harness.history.record import Acted, Verdict
 from harness.results import plan_run
 from harness.results.listing import entries
@@ -20,7 +20,7 @@ def test_a_line_names_faults_apart_only_where_they_did_less_than_their_name_says
         target="redis-model", environment="simulated", nemesis="partition", time_limit_s=1.0
     )
     run = plan_run(tmp_path, spec.directory_name)
-    campaign.run(spec, run)
+    pipeline.run(spec, run)
     (line,) = entries(tmp_path)
     assert (line.nemesis, line.faults) == ("partition", "")
     results = run.read_results()
@@ -32,7 +32,7 @@ def test_a_line_names_faults_apart_only_where_they_did_less_than_their_name_says
 
 def test_a_line_says_how_much_an_application_has_lost(tmp_path: Path) -> None:
     run = plan_run(tmp_path, "application")
-    campaign.run(Spec(target="redis-model", environment="simulated", time_limit_s=1.0), run)
+    pipeline.run(Spec(target="redis-model", environment="simulated", time_limit_s=1.0), run)
     results = run.read_results()
     for valid, lost in ((False, 7), (True, 0), ("unknown", None)):
         evidence = {"terms": [{"writes": 3}, {"writes": 4}]} if valid is False else {}

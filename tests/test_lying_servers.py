@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
+from harness import pipeline
 from harness.history.record import Plan, PlannedOperation, Results
+from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.extensions import lying, lying_engine
@@ -91,7 +91,7 @@ def judged(
                 rate=200, seed=seed)  # fmt: skip
     made = plan_run(folder / "results", spec.directory_name)
     execute(spec, made, plan=plan)
-    return campaign.judge(made).results
+    return pipeline.judge(made).results
 
 
 @pytest.mark.parametrize(("kind", "workload", "seconds"), CASES)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.extensions.lying_waits import LIES, Told
@@ -49,8 +49,8 @@ def is_found_by_a_generated_run(folder: Path, told: Told, seed: int) -> bool:
     run = plan_run(folder, spec.directory_name)
     with pytest.MonkeyPatch.context() as patch:
         told.lie(patch)
-        campaign.execute(spec, run)
-    return campaign.judge(run).results.claims[told.claim].valid is False
+        pipeline.execute(spec, run)
+    return pipeline.judge(run).results.claims[told.claim].valid is False
 
 
 @pytest.mark.soak

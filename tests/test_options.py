@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import redis
 
-from harness.binaries import find_server
 from harness.errors import LoginRefused, UsageError
+from harness.redis.binaries import find_server
 from harness.spec import Place, Spec
 from harness.testing.database import Database
 from harness.testing.options import spec_of

@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 import redis
 
-from harness import campaign
+from harness import pipeline
 from harness.environments.ports import Ports
 from harness.history.application_events import OthersSeen, TrafficSeen
 from harness.history.files import read_history
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.probes.others import Others
+from harness.redis.probes.bypass import Others
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.conditions import wait_until
@@ -105,7 +105,7 @@ def run(
     spec = Spec(addresses=f"127.0.0.1:{port}", time_limit_s=60, seed=1,
                 application=f"{sys.executable} {folder / 'app.py'}", **options)  # fmt: skip
     made = plan_run(folder / "results", "others")
-    results = campaign.run(spec, made)
+    results = pipeline.run(spec, made)
     (seen,) = Recorded(read_history(made.history)[0]).events.of(kind)
     return results, seen.what
 

@@ -7,7 +7,7 @@ import socket
 from collections import Counter
 
 from harness.history.application_events import OthersSeen
-from harness.probes.others import Others
+from harness.redis.probes.bypass import Others
 
 
 class Server:

@@ -10,7 +10,7 @@ from typing import TypedDict
 import msgspec
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.cli import run_command
 from harness.compat.adapters import complete, draw_plan  # which find faults by name
 from harness.errors import UsageError
@@ -82,8 +82,8 @@ def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> 
     for seed in seeds(RUNS, nightly=RUNS):
         spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=100.0)
         run = plan_run(tmp_path, spec.directory_name)
-        campaign.execute(spec, run)
-        judged = campaign.judge(run)
+        pipeline.execute(spec, run)
+        judged = pipeline.judge(run)
         coverage = judged.results.claims["coverage"]
         spans = judged.recorded.events.faults()
         effective = {b.what.fault for b, e in spans if e is not None and e.what.effective}
@@ -293,7 +293,7 @@ def test_an_edited_plan_is_executed_as_it_is_and_replays(
     run = Run((tmp_path / "results" / "latest").resolve())
     assert run.read_record().plan == edited
     assert f"--plan {path}" in run.read_record().command
-    events = campaign.judge(run).recorded.events
+    events = pipeline.judge(run).recorded.events
     (began,) = events.of(FaultBegan)
     (ended,) = events.of(FaultEnded)
     assert began.what.fault == ended.what.fault == "pause"
@@ -326,8 +326,8 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
     cut = PlannedFault(at_s=0.2, fault="partition", until_s=5.9,
                        arguments={"kind": "az", "grudge": grudge})  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
-    campaign.execute(spec, run, plan=Plan(faults=(cut, *plan.faults)))
-    judged = campaign.judge(run)
+    pipeline.execute(spec, run, plan=Plan(faults=(cut, *plan.faults)))
+    judged = pipeline.judge(run)
     skipped = [e.what for e in judged.recorded.events.of(FaultBegan) if e.what.skipped]
     assert [(what.fault, what.skipped) for what in skipped] == [
         ("kill", "the time limit was reached before it began")]  # fmt: skip
@@ -339,8 +339,8 @@ def test_a_named_fault_without_room_makes_the_run_unknown(tmp_path: Path) -> Non
     spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=2.5,
                 nemesis="kill,partition", time_limit_s=3, rate=40)  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
-    campaign.execute(spec, run)
-    judged = campaign.judge(run)
+    pipeline.execute(spec, run)
+    judged = pipeline.judge(run)
     assert judged.record.no_room == ["kill"]
     assert judged.results.valid == "unknown"
     assert "kill had no effect (0 injected)" in judged.results.why

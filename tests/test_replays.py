@@ -14,11 +14,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaign import execute
 from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.hunt.replay import first_difference, replay
+from harness.pipeline import execute
 from harness.results import Run, find_run
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
@@ -149,7 +149,7 @@ def test_replay_finds_a_planted_source_of_randomness(
     planted = msgspec.structs.replace(given, target="tests.test_replays:Planted", rate=300)
     script = (
         "import sys, msgspec; sys.path.insert(0, sys.argv[1]); from pathlib import Path; "
-        "from harness.results import Run; from harness.campaign import execute; "
+        "from harness.results import Run; from harness.pipeline import execute; "
         "from harness.spec import Spec; "
         "execute(msgspec.json.decode(sys.argv[2], type=Spec), Run(Path(sys.argv[3])), "
         f"trace={bool(trace)})"

@@ -11,10 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
-from harness.checkers.claims.set import FAILED, LOST, NEVER, TWICE
-from harness.clients import RedisConnection
+from harness import pipeline
+from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
+from harness.db import TargetOptions
 from harness.environments.listeners import answers
 from harness.environments.local import LocalEnvironment
 from harness.environments.ports import Ports
@@ -25,9 +24,10 @@ from harness.history.events import FaultBegan
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.inputs.credentials import Credentials
+from harness.pipeline import execute
+from harness.redis.client import RedisConnection
 from harness.results import Run, plan_run
 from harness.spec import Spec
-from harness.targets import TargetOptions
 from targets.replicated.vanilla import Redis
 from tests.conftest import server
 from tests.support.exploration import soak
@@ -44,7 +44,7 @@ def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Ru
     spec = Spec(**given)
     made = plan_run(folder / "results", spec.directory_name)
     execute(spec, made, plan=plan)
-    return campaign.judge(made).results, made
+    return pipeline.judge(made).results, made
 
 
 SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")
@@ -216,7 +216,7 @@ def test_external_servers_are_tested_with_a_password_and_left_clean(
                         time_limit_s=2, username="tester")  # fmt: skip
             made = plan_run(nothing_left / "results", spec.directory_name)
             await asyncio.to_thread(execute, spec, made, password="secret")
-            results = campaign.judge(made).results
+            results = pipeline.judge(made).results
             assert results.valid is True, results.why
             assert await target.control.ask("n1", "DBSIZE") == 0
             assert "secret" not in made.test.read_text()
@@ -244,7 +244,7 @@ def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
             trusting = Spec(**given, tls_ca=str(cert))
             made = plan_run(nothing_left / "results", trusting.directory_name)
             await asyncio.to_thread(execute, trusting, made)
-            assert campaign.judge(made).results.valid is True
+            assert pipeline.judge(made).results.valid is True
             wary = Spec(**given)
             made = plan_run(nothing_left / "results", wary.directory_name)
             with pytest.raises(Unreachable, match="is not trusted"):

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness import campaign
-from harness.application.running.phase import apply, environment_of
-from harness.application.running.program import Program
-from harness.application.running.traffic import recorded
-from harness.application.running.variables import variables
+from harness import pipeline
 from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
 from harness.history.record import Plan, PlannedFault, Results
 from harness.inputs.addresses import joined
+from harness.redis.application.running.phase import apply, environment_of
+from harness.redis.application.running.program import Program
+from harness.redis.application.running.traffic import recorded
+from harness.redis.application.running.variables import variables
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.phases import APPLICATION
@@ -40,7 +40,7 @@ def day(
     monkeypatch.setenv("COLUMNS", "200")  # else pytest cuts the line that says what was missed
     spec = Spec(**{"application": TESTS, "time_limit_s": 90, **options})
     run = harness.plan_run(folder, "shop")
-    return campaign.run(spec, run, plan=plan, phases=phases), run
+    return pipeline.run(spec, run, plan=plan, phases=phases), run
 
 
 async def lose_all_orders(run: RunContext) -> None:

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
-from harness.checkers.claims.set import FAILED, LOST, NEVER, TWICE
+from harness import pipeline
+from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
 from harness.cli import run_command
+from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.errors import UsageError
@@ -20,12 +20,12 @@ from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.nemesis import catalogue
+from harness.pipeline import execute
 from harness.points import listening
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.resolving import resolved
 from harness.spec import Spec
-from harness.targets import TargetOptions
 from targets.replicated.redis_model.target import RedisModel
 from tests.support.exploration import seeds
 from tests.support.fault_plans import LOSSY_FAILOVER
@@ -41,7 +41,7 @@ def run(folder: Path, *, plan: Plan | None = None, **given) -> tuple[Results, Ru
     spec = Spec(target="redis-model", environment="simulated", **given)
     made = plan_run(folder / "results", spec.directory_name)
     execute(spec, made, plan=plan)
-    return campaign.judge(made).results, made
+    return pipeline.judge(made).results, made
 
 
 def lossy_failover(folder: Path, workload: str, seed: int) -> Results:
@@ -175,7 +175,7 @@ def test_a_node_that_ends_by_itself_makes_the_run_unknown(tmp_path: Path) -> Non
                 time_limit_s=4, rate=50)  # fmt: skip
     made = plan_run(tmp_path, spec.directory_name)
     execute(spec, made)
-    results = campaign.judge(made).results
+    results = pipeline.judge(made).results
     assert results.valid == "unknown"
     assert results.why.count("n3 exited unexpectedly with code 1") == 1
     assert "n3 logged 'Traceback" in results.why
@@ -354,10 +354,10 @@ def test_links_lead_to_the_newest_run_and_replace_nothing_else(tmp_path: Path) -
     """The folder of a replay, or one that the user has named, has no older runs beside it."""
     (tmp_path / "latest").write_text("a file of the user's")
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=0.1)
-    campaign.execute(spec, Run(tmp_path / "mine" / "run"))
+    pipeline.execute(spec, Run(tmp_path / "mine" / "run"))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["latest", "mine"]
     assert [path.name for path in (tmp_path / "mine").iterdir()] == ["run"]
     run = plan_run(tmp_path, "named")
-    campaign.execute(spec, run)
+    pipeline.execute(spec, run)
     assert (tmp_path / "named" / "latest").resolve() == run.path
     assert (tmp_path / "latest").read_text() == "a file of the user's"

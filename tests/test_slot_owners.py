@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import msgspec
 
-from harness.probes.slot_owners import owners
-from harness.targets import MovesByHand
+from harness.db import MovesByHand
+from harness.redis.probes.slot_owners import owners
 from harness.topology import Topology
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
 from harness.history.sentences import did
@@ -27,11 +27,11 @@ SIMULATED = {"target": "memorydb", "environment": "simulated"}
 KINDS = ("kill", "pause", "partition-log")  # no cycle has the first two
 
 
-def judged(folder: Path, **given) -> campaign.Judged:
+def judged(folder: Path, **given) -> pipeline.Judged:
     spec = Spec(**SIMULATED | {"workload": "counter", "rate": 50} | given)
     run = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, run)
-    return campaign.judge(run)
+    pipeline.execute(spec, run)
+    return pipeline.judge(run)
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -13,17 +13,17 @@ from unittest.mock import ANY
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.generators import Context, Step
 from harness.history import NEMESIS, Op, read_history
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.redis.workloads.commands import Commands
+from harness.redis.workloads.wait import LIVE_KEYS
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.streams import stream
-from harness.workloads.commands import Commands
 from harness.workloads.register import FIRST_QUIET
-from harness.workloads.wait import LIVE_KEYS
 from tests.support.exploration import soak
 
 CLIENTS = 10
@@ -59,7 +59,7 @@ def drawn(folder: Path, workload: str, seed: int, *, clients: int, faults: int) 
         keys=20 if workload == "register" else None,
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, run, plan=Plan(faults=FAULTS[:faults]))
+    pipeline.execute(spec, run, plan=Plan(faults=FAULTS[:faults]))
     recorded = Recorded(read_history(run.history)[0])
     assert len(recorded.events.faults()) == faults
     sequences: list[list[Any]] = [[] for _ in range(clients)]

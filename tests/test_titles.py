@@ -4,8 +4,8 @@ import ast
 from pathlib import Path
 
 import harness
-from harness.checkers.claims.promises import CLAIM
-from harness.titles import TITLES, TOPICS, title
+from harness.checkers.guarantees import CLAIM
+from harness.violations.titles import TITLES, TOPICS, title
 
 SOURCES = Path(harness.__file__).parent
 

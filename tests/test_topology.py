@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from harness.clients import DatabaseClient
 from harness.history import Op
+from harness.redis.client import DatabaseClient
 from harness.topology import SLOTS, Shard, Topology, slot_of
 
 HALF = SLOTS // 2

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 import harness
 from harness.history.record import Results, Verdict
+from harness.inputs.suggestions import Suggestion, options_of
 from harness.report.advice import advice
-from harness.suggestions import Suggestion, options_of
 from harness.violations import RANKS, TYPES, type_of
 from harness.violations.wording import _compiled
 from tests.support.claims import record

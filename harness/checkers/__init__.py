@@ -1,8 +1,6 @@
 """Checkers: from a recorded history to a verdict.
 
-`verdict` defines the checker protocol. `linearizability` checks a history against a model,
-`isolation` against an isolation level; `claims` holds the checkers that need no model; `files`
-checks a history file.
+`verdict` defines the checker protocol, and each subpackage holds one family of checkers.
 
     from harness.checkers import linearizability
 

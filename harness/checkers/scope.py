@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Protocol, runtime_checkable
 
-from harness.checkers.write_risk import RiskWindow, failovers, primary_terms
+from harness.checkers.durability.write_risk import RiskWindow, failovers, primary_terms
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
     Compared,

@@ -6,7 +6,7 @@ transaction precedes another, for each in a cycle: `edges`. Linearizability know
 gets, and why no operation can come next: `orders`. It has no edges, as a model need not say which
 operation depends on which. Models of consistency have the sentence alone.
 
-Claims without a model show a `Finding` (`claims/findings.py`), which is of another nature: a write
+Claims without a model show a `Finding` (`findings.py`), which is of another nature: a write
 that is gone contradicts a promise and no order, and what explains it are the faults that stood.
 
 In results.json the fields are where every release looks for them: `as_json` and `as_evidence` write

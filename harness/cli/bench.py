@@ -7,14 +7,14 @@ from pathlib import Path
 
 import click
 
-from harness.bench.measure import Plan, measure
-from harness.bench.page import YES_NO
-from harness.bench.page import write as write_bench
-from harness.bench.servers import choose
-from harness.bench.shapes import shapes
 from harness.cli.parameters import Command, Time
 from harness.cli.text import RESULTS, LiveLine
 from harness.printing import echo, shown
+from harness.redis.bench.measure import Plan, measure
+from harness.redis.bench.page import YES_NO
+from harness.redis.bench.page import write as write_bench
+from harness.redis.bench.servers import choose
+from harness.redis.bench.shapes import shapes
 from harness.results import plan_run
 from harness.spec import parse_counts
 

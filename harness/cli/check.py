@@ -12,11 +12,11 @@ import msgspec
 
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
-from harness.checkers.files import Reading, check_file, explanation_lines
-from harness.checkers.fitting import ALL, check_all, model_lines
-from harness.checkers.initial_values import read_per_key
+from harness.checkers.history_files.check import Reading, check_file, explanation_lines
+from harness.checkers.history_files.initial_values import read_per_key
+from harness.checkers.history_files.model_matching import ALL, check_all, model_lines
+from harness.checkers.history_files.orders import orders
 from harness.checkers.isolation import LEVELS
-from harness.checkers.orders import orders
 from harness.cli.check_output import Row, failed, print_csv, print_json, print_rows
 from harness.cli.completion import registered
 from harness.cli.mapping import field_options, mapping_options
@@ -37,8 +37,8 @@ from harness.verdicts import UNKNOWN, worst_code
 # Runs and pages are imported where they are asked for: they take longer to load than most files
 # take to check.
 if TYPE_CHECKING:
-    from harness.campaign import Judged
     from harness.checkers.witness import Witness
+    from harness.pipeline import Judged
     from harness.report.histories import Shown
 
 
@@ -360,10 +360,10 @@ class _Judging:
 
 
 def _judged_again(path: Path, say: Callable[[str], None]) -> Judged:
-    from harness import campaign
+    from harness import pipeline
 
     try:
-        return campaign.judge_again(find_run(path), say)
+        return pipeline.judge_again(find_run(path), say)
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:

@@ -8,7 +8,7 @@ import click
 
 from harness.cli.parameters import Command
 from harness.cli.text import RESULTS, LiveLine
-from harness.demo import run
+from harness.redis.demo import run
 
 
 @click.command(

@@ -15,15 +15,15 @@ from typing import Any
 
 import click
 
-from harness.binaries import find_server, version_of, wheel_binaries
 from harness.cli.parameters import Command
 from harness.cli.place import place_options
 from harness.environments.guard import clean_leftovers
 from harness.environments.protocol import LooksAtHosts
 from harness.environments.shell import require
 from harness.errors import UsageError
-from harness.place import Place, environment_of
+from harness.inputs.placement import Place, environment_of
 from harness.printing import Styled, echo
+from harness.redis.binaries import find_server, version_of, wheel_binaries
 from harness.registry import load
 
 

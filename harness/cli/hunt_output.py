@@ -18,8 +18,8 @@ from harness.hunt.page import PAGE
 from harness.hunt.selftest import NO_BUG, Hunt
 from harness.printing import Styled, echo, shown
 from harness.results import Run
-from harness.titles import title
 from harness.verdicts import WORDS
+from harness.violations.titles import title
 
 
 class HuntProgress:

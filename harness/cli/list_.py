@@ -15,14 +15,14 @@ from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
 from harness.cli.help import Row, columns
 from harness.cli.parameters import Command
+from harness.db import Target, TargetOptions, bugs_of
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
+from harness.inputs.placement import DECLARED, example
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.place import DECLARED, example
 from harness.printing import Styled, echo
 from harness.registry import load, names
-from harness.targets import Target, TargetOptions, bugs_of
 
 # Enough nodes for every fault; addresses that nothing is sent to.
 NODES = 5

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from harness.options import Option
-from harness.place import DECLARED
+from harness.inputs.env_options import Option
+from harness.inputs.placement import DECLARED
 
 
 def place_options(help_of: Callable[[Option], str]) -> Callable[[Any], Any]:

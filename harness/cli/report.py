@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from harness import campaign
+from harness import pipeline
 from harness.cli.parameters import Command
 from harness.cli.text import LiveLine
 from harness.printing import echo, shown
@@ -31,10 +31,10 @@ def command(run: Path) -> int:
     before it wrote a report.
     """
     with LiveLine() as line:
-        judged = campaign.judge_again(find_run(run), line)
+        judged = pipeline.judge_again(find_run(run), line)
         for warning in judged.results.warnings:
             line(f"warning: {warning}\n")
         line("writing the report")
-        campaign.report(judged)
+        pipeline.report(judged)
     echo(shown(judged.run.report))
     return 0

@@ -11,7 +11,7 @@ import click
 import msgspec
 from click.core import ParameterSource
 
-from harness import campaign
+from harness import pipeline
 from harness.cli.completion import registered, registered_list
 from harness.cli.interrupts import Interrupts
 from harness.cli.outputs import Outputs, output_options
@@ -35,10 +35,10 @@ from harness.history.record import Results
 from harness.inputs.addresses import read
 from harness.inputs.credentials import login_of
 from harness.inputs.files import read_toml
+from harness.inputs.placement import Place
+from harness.inputs.placement import environment_of as environment_of  # was made here
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
-from harness.place import Place
-from harness.place import environment_of as environment_of  # was made here
 from harness.results import Run, plan_run
 from harness.running.resolving import resolved
 from harness.spec import (
@@ -558,7 +558,7 @@ def _run_one(
     run. Raises `Interrupted` for a partial run, and if the checks were skipped."""
     try:
         with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
-            results = campaign.run(
+            results = pipeline.run(
                 spec, folder, password=password, say=line, trace=trace, listeners=[ctrl_c.listen],
                 before_checking=ctrl_c.before_checking,
             )  # fmt: skip

@@ -15,8 +15,8 @@ from harness.history.wording import named
 from harness.printing import COLOUR, Styled, command_line, echo, shown
 from harness.results import Run
 from harness.spec import APPLICATION
-from harness.titles import title
 from harness.verdicts import WORDS
+from harness.violations.titles import title
 
 MAX_TERMS: Final = 5  # primary terms whose lost writes are listed
 PROMPT_ROWS: Final = 1  # the shell's prompt follows the output

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from harness.cli.completion import registered
-from harness.place import DECLARED
+from harness.inputs.placement import DECLARED
 
 SERVER_GROUPS = {
     "Servers": "--option --binary --command --port --bug",

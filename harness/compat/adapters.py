@@ -11,9 +11,9 @@ import msgspec
 
 from harness.checkers import linearizability
 from harness.checkers.budget import Meter
-from harness.checkers.claims.replies import AnsweredByReplica
+from harness.checkers.replication.replies import AnsweredByReplica
 from harness.checkers.verdict import Checker, Verdict
-from harness.clients import replies
+from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment
 from harness.formats import exports
 from harness.formats.shapes import Shaped
@@ -29,10 +29,10 @@ from harness.models.transactions import Transactions
 from harness.nemesis import catalogue, selection
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
+from harness.redis.client import replies
 from harness.running import plan
 from harness.running.resolving import whole, workload_of
 from harness.spec import Spec
-from harness.targets import Disturbance, Target
 
 # --- checking
 

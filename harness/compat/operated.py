@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from harness.targets import TargetInfo
+from harness.db import TargetInfo
 from targets.replicated.operator import OperatorFailover
 
 

@@ -19,7 +19,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from harness.binaries import find_server
 from harness.environments import delay_line, tcp
 from harness.environments.cuts import Placed
 from harness.environments.firewall import Endpoint, table_name
@@ -32,6 +31,7 @@ from harness.environments.shell import LocalShell, require
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.redis.binaries import find_server
 
 PORT = 6379
 # Networks of the range for tests between network devices (RFC 2544): 198.18.0.0/24 and so on.

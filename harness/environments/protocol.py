@@ -20,7 +20,7 @@ from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials
-from harness.place import Place, given
+from harness.inputs.placement import Place, given
 from harness.spec import World
 
 # A grudge maps a process to the processes whose packets it drops.
@@ -35,7 +35,7 @@ class EnvironmentOptions:
     `nodes`: the number of nodes. `run_dir`: the run's folder on this machine, in which logs are
     collected. `addresses`: host:port,… of servers that already run. `first_port`: the port of the
     first node; the others follow. `faults`: whether the run has any. `place`: the options that
-    environments declare in `harness.options`. `world`: the parameters of a simulated world.
+    environments declare as an `Option`. `world`: the parameters of a simulated world.
     `trace`: the file for its trace. `credentials`: those of the servers, where they already run.
     `only_listed`: nothing will be opened, and this machine is not looked at: only what is possible
     is to be listed. `own`: the options that the class itself declares, in a mapping `options` from

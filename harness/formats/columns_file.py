@@ -34,8 +34,8 @@ KEPT_BYTES = 2 << 30
 CODE = (
     "formats/*.py",
     "history/*.py",
-    "checkers/subject.py",
-    "checkers/evidence.py",
+    "checkers/history_files/loading.py",
+    "checkers/history_files/evidence.py",
 )
 _CRC = anycrc.Model("CRC64-XZ")
 _NUMBERS = {

@@ -8,7 +8,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import UsageError
 from harness.hunt.one import Outcome, Signature, run_one, told
 from harness.hunt.shrink import shrink
@@ -61,5 +61,5 @@ def smaller(files: bytes, group: Signature, progress: Path | None = None) -> byt
             if progress is not None:
                 with contextlib.suppress(OSError):
                     progress.unlink()
-        shows = told(campaign.judged_before(small)).signatures
+        shows = told(pipeline.judged_before(small)).signatures
         return packed(small.path) if any(map(group.includes, shows)) else None

@@ -22,6 +22,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from harness.db import Trial, hunting_of
 from harness.errors import UsageError
 from harness.hunt import lengths
 from harness.hunt.guidance import Guide
@@ -35,7 +36,6 @@ from harness.running.assembly import assemble
 from harness.running.plan import incompatible
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
-from harness.targets import Trial, hunting_of
 
 # What counts is how many faults a hunt has, with how many workloads, and what clients do meanwhile.
 # So runs have few operations, and few old keys, which each snapshot would copy. A client that waits

@@ -16,11 +16,11 @@ from pathlib import Path
 
 import msgspec
 
-from harness import campaign
-from harness.campaign import Judged
+from harness import pipeline
 from harness.hunt.away import unpack
 from harness.hunt.one import Outcome, Signature, told
 from harness.hunt.shrink import PLAN
+from harness.pipeline import Judged
 from harness.results import Run, write_whole
 from harness.violations import type_of
 from harness.violations.table import slug
@@ -91,7 +91,7 @@ class Groups:
             if files:
                 self._keep(group, files, FOUND)
             elif self._run(group, SHRUNK).report.exists():
-                self._describe(group, SHRUNK, campaign.judged_before(self._run(group, SHRUNK)))
+                self._describe(group, SHRUNK, pipeline.judged_before(self._run(group, SHRUNK)))
         group.times += 1
         path = self._folder / group.folder / COMMANDS
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -139,9 +139,9 @@ class Groups:
         shutil.rmtree(run.path, ignore_errors=True)  # of a hunt that was killed meanwhile
         unpack(files, run.path)
         _move_plan(run)
-        judged = campaign.judged_before(run)
-        campaign.report(judged)
-        campaign.forget_values(run)
+        judged = pipeline.judged_before(run)
+        pipeline.report(judged)
+        pipeline.forget_values(run)
         return judged
 
     def _describe(self, group: Group, which: str, judged: Judged) -> None:

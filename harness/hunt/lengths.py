@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from harness.db import Hunting, Pace
 from harness.nemesis.protocol import Fault
 from harness.running.plan import BRISK
 from harness.spec import ALL, NONE
-from harness.targets import Hunting, Pace
 
 USUAL_S = 12.0
 CYCLE_S = 3.2  # in such a run: of a quiet time and one fault, or several that overlap

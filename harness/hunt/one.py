@@ -8,15 +8,15 @@ from pathlib import Path
 
 import msgspec
 
-from harness import campaign
-from harness.campaign import Judged
+from harness import pipeline
+from harness.db import hunting_of
 from harness.errors import HarnessError, UsageError
 from harness.history.events import ProcessEnded
 from harness.judging.violations import violations
+from harness.pipeline import Judged
 from harness.points import listening
 from harness.results import Run
 from harness.spec import Spec
-from harness.targets import hunting_of
 from harness.verdicts import UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 
@@ -74,8 +74,8 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
     run, began = Run(folder), time.process_time()
     with listening() as reached:
         try:
-            campaign.execute(spec, run, password=os.environ.get(PASSWORD))
-            outcome = told(campaign.judge(run))
+            pipeline.execute(spec, run, password=os.environ.get(PASSWORD))
+            outcome = told(pipeline.judge(run))
         except UsageError:
             raise
         except HarnessError as e:  # as when the target does not start

@@ -18,10 +18,10 @@ from pathlib import Path
 
 import msgspec
 
-from harness.campaign import execute
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import Hashes, RunRecord
 from harness.inputs.search_path import python_command
+from harness.pipeline import execute
 from harness.results import Run, history_hash
 
 BEFORE = 10

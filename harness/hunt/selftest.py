@@ -14,14 +14,14 @@ from pathlib import Path
 
 import msgspec
 
-from harness import campaign
+from harness import pipeline
+from harness.db import bugs_of
 from harness.errors import UsageError
 from harness.hunt.away import packed, unpack
 from harness.hunt.draws import Draws
 from harness.hunt.executors import Workers, each
 from harness.hunt.one import Outcome, run_one
 from harness.results import plan_run
-from harness.targets import bugs_of
 from harness.verdicts import UNKNOWN
 
 NO_BUG = "none"  # the target as it is
@@ -123,7 +123,7 @@ def _one_more(task: Task, done: Hunt, draws: Draws) -> Hunt:
     claims = list(dict.fromkeys(claim for claim, kind in outcome.violations))
     accused = bool(claims) and task.bug != NO_BUG and not _is_by_the_bug(outcome)
     if claims:
-        campaign.report(campaign.judged_before(folder))
+        pipeline.report(pipeline.judged_before(folder))
     else:
         shutil.rmtree(task.folder / task.bug, ignore_errors=True)  # with its links
     return msgspec.structs.replace(

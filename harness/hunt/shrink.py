@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
 from harness.hunt.shrink_steps import first_operations, smallest
@@ -76,7 +76,7 @@ def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> Shrunk:
         trials.close()
     plan = into.path / PLAN
     spec = msgspec.structs.replace(part.spec, plan=str(plan))
-    results = campaign.run(spec, into, plan=part.plan, say=say)
+    results = pipeline.run(spec, into, plan=part.plan, say=say)
     write_json(plan, {"format": FORMAT, "plan": part.faults, "operations": part.operations})
     final = judged.recorded.final_index
     drawn = [p for p in judged.recorded.pairs if final is None or p.invoke.index < final]

@@ -10,18 +10,18 @@ from pathlib import Path
 
 import msgspec
 
-from harness import campaign
-from harness.campaign import Judged
+from harness import pipeline
+from harness.db import hunting_of
 from harness.errors import HarnessError, UsageError
 from harness.history.events import Compared, Digests
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.sentences import counted
 from harness.judging.violations import Violation, violations
+from harness.pipeline import Judged
 from harness.results import Run
 from harness.running.progress import Notify
 from harness.spec import Spec
-from harness.targets import hunting_of
 
 CPU_S = 50.0  # after which nothing more is tried
 LEAST, LEAST_UNTOLD = 4, 64  # operations to begin with, the second if no key is known to matter
@@ -98,8 +98,8 @@ class Trials:
         )
         folder = Run(self._folder / str(self.count))
         try:
-            campaign.execute(part.spec, folder, plan=part.plan)
-            judged = campaign.judge(folder)
+            pipeline.execute(part.spec, folder, plan=part.plan)
+            judged = pipeline.judge(folder)
         except HarnessError:  # as when it does not settle, or a fault needs a node that is gone
             return None
         finally:
@@ -165,4 +165,4 @@ def repeatable(run: Run) -> Judged:
         raise UsageError(
             f"cannot minimize {run.path}: only simulated runs (--env simulated) can be minimized"
         )
-    return campaign.judge_again(run)
+    return pipeline.judge_again(run)

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.loss import RESTARTS
-from harness.checkers.claims.promotions import SEEN_LATE_NS, Promotions
+from harness.checkers.durability.loss import RESTARTS
+from harness.checkers.durability.promotions import SEEN_LATE_NS, Promotions
 from harness.history.events import Event, FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.history.sentences import did

@@ -9,26 +9,28 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from harness.application.checking.bypass import OtherPrograms, explained
-from harness.checkers.claims.acknowledged import AcknowledgedOnly, Measurement, TellsDependencies
-from harness.checkers.claims.availability import Availability, hardly_served
-from harness.checkers.claims.copies import SameConsumers, SameCopies
-from harness.checkers.claims.coverage import Coverage
-from harness.checkers.claims.crashes import Crashes
-from harness.checkers.claims.damage import UnexplainedDamage
-from harness.checkers.claims.evictions import excused
-from harness.checkers.claims.exit_code import ExitCode
-from harness.checkers.claims.expiry import ByTrueTime, has_wrong_clocks
-from harness.checkers.claims.invariants import Invariants
-from harness.checkers.claims.performance import Performance, unsent
-from harness.checkers.claims.promises import within_promises
-from harness.checkers.claims.recovery import Recovers
-from harness.checkers.claims.replies import AnsweredByReplica, RepliesOfTheRightKind
-from harness.checkers.claims.rivals import OnePrimary
-from harness.checkers.claims.routes import TrueRoutes
-from harness.checkers.claims.slots import OneOwner
-from harness.checkers.claims.wait import KeptByReplicas
+from harness.checkers.coverage import Coverage
+from harness.checkers.datatypes.expiry import ByTrueTime, has_wrong_clocks
+from harness.checkers.durability.acknowledged import (
+    AcknowledgedOnly,
+    Measurement,
+    TellsDependencies,
+)
+from harness.checkers.durability.evictions import excused
+from harness.checkers.durability.wait import KeptByReplicas
+from harness.checkers.guarantees import within_promises
+from harness.checkers.health.availability import Availability, hardly_served
+from harness.checkers.health.crashes import Crashes
+from harness.checkers.health.damage import UnexplainedDamage
+from harness.checkers.health.exit_code import ExitCode
+from harness.checkers.health.invariants import Invariants
+from harness.checkers.health.performance import Performance, unsent
+from harness.checkers.health.recovery import Recovers
 from harness.checkers.reach import bypassed_disks, unaffected_clocks
+from harness.checkers.replication.divergence import SameConsumers, SameCopies
+from harness.checkers.replication.replies import AnsweredByReplica, RepliesOfTheRightKind
+from harness.checkers.replication.slots import OneOwner
+from harness.checkers.replication.split_brain import OnePrimary
 from harness.checkers.scope import hardly_tested, omitted_operations, scope_of, untested
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
@@ -48,8 +50,10 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
 from harness.judging.expectation import expectation
 from harness.judging.headline import with_headlines
+from harness.redis.application.checking.bypass import OtherPrograms, explained
+from harness.redis.checkers.routes import TrueRoutes
 from harness.spec import ALL, Spec
-from harness.titles import title
+from harness.violations.titles import title
 from harness.workloads.base import Noting, Scripted, UsesSeveralNodes, Workload
 
 

@@ -14,8 +14,8 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.accesses import is_transaction
-from harness.checkers.claims.findings import Finding, keys_of, nodes_of
-from harness.checkers.claims.promotions import Promotions
+from harness.checkers.durability.promotions import Promotions
+from harness.checkers.findings import Finding, keys_of, nodes_of
 from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.diagnosis import stored_diagnosis
 from harness.checkers.linearizability.entry import Entry

@@ -1,5 +1,5 @@
 // Records what applications say to servers and what they hear of the replies, in a file of frames;
-// `harness/application/recording/frames.py` describes it.
+// `harness/redis/application/recording/frames.py` describes it.
 #pragma once
 
 #include <netinet/in.h>

@@ -20,6 +20,7 @@ from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Meta
 
+from harness.db import MarksPoints, Target
 from harness.environments.protocol import CanWatchPoints, Environment
 from harness.nemesis import grudges
 from harness.nemesis.availability import lacking
@@ -27,7 +28,6 @@ from harness.nemesis.partition import Cut, prepared
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
 from harness.nemesis.turn import DEAF_MS, turned
-from harness.targets import MarksPoints, Target
 
 WAYS = ("both", "in", "out", "turn")
 AFTER_MS = (0, 0, 2, 10, 50)

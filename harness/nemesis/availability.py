@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import CanStart, Environment
 from harness.errors import UsageError
 from harness.registry import load, names
-from harness.targets import Target
 
 OWN = "; use --fault-command to inject the fault with your own commands"
 

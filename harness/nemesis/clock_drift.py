@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import TakesCommands, Target
 from harness.environments.protocol import CanSkewClocks, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -21,7 +22,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import TakesCommands, Target
 
 DRIFT_PPM = 50_000  # at strength 100 %: a clock gains or loses up to three seconds a minute
 INFO_TIMEOUT_S = 0.5

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import FailsOver, HasLease, Target
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -29,7 +30,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import FailsOver, HasLease, Target
 
 STILL_PPM = -999_999  # a simulated clock must advance
 USUAL_MS = 2000

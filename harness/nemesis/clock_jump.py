@@ -6,13 +6,13 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import CanSkewClocks, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.clock_drift import CLOCKS, effect_of
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
-from harness.targets import Target
 
 JUMP_MS = 60_000
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import lacking
@@ -19,7 +20,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.slow import CUTS
 from harness.nemesis.system import System
-from harness.targets import Target
 
 
 class CutAndKill:

@@ -8,6 +8,7 @@ from typing import Annotated, TypedDict
 
 from msgspec import Meta
 
+from harness.db import HasLog, Target
 from harness.environments.protocol import CanDamage, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import (
@@ -21,7 +22,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG, WipeArguments, Wiped, spare
-from harness.targets import HasLog, Target
 
 DAMAGES = (CanDamage, "cannot corrupt files")
 PLACES = 1 << 20

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.damage import DAMAGES, PLACES, Damaged
@@ -19,7 +20,6 @@ from harness.nemesis.slow import CUTS
 from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG
 from harness.nemesis.wipe_behind import Outvoted, WipeBehind, WipeBehindArguments
-from harness.targets import Target
 
 
 class DamageBehindArguments(WipeBehindArguments):

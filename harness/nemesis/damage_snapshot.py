@@ -6,6 +6,7 @@ import asyncio
 import re
 from typing import Any
 
+from harness.db import HasSnapshots, Target
 from harness.environments.protocol import CanDamage, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.damage import DAMAGES, PLACES, DamageArguments, LaterLogs
@@ -19,7 +20,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import HasSnapshots, Target
 
 NOTICED_NS = 5 * 10**9
 UNUSABLE = re.compile(r"(\S+) can't be used")  # a snapshot, in the log of a process

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from harness.db import Target
 from harness.environments.protocol import CanDisconnect, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -14,7 +15,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 
 class Disconnect:

@@ -13,6 +13,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import (
     CanFailDisks,
     CanKill,
@@ -37,7 +38,6 @@ from harness.nemesis.protocol import (
 from harness.nemesis.slow_disk import SLOWS, SYNCS
 from harness.nemesis.system import System
 from harness.nemesis.wipe import spare
-from harness.targets import Target
 
 FAILS = (CanFailDisks, "cannot inject disk errors")
 ENDS_S = 0.2  # for a process whose disk has just failed

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any, TypedDict
 
+from harness.db import Failover, TakesOver, Target
 from harness.environments.protocol import CanKill, CanPartition, CanPause, Environment
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import lacking
@@ -22,7 +23,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.points import sometimes
-from harness.targets import Failover, TakesOver, Target
 
 
 class FailoverArguments(TypedDict):

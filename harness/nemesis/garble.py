@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import CanGarble, Environment
 from harness.nemesis import links, victims
 from harness.nemesis.availability import lacking
@@ -17,7 +18,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 GARBLES = (CanGarble, "cannot duplicate or reorder packets")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from harness.db import Target
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Silences
 from harness.nemesis import links, victims
 from harness.nemesis.availability import lacking
@@ -15,7 +16,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.slow import LINKS
 from harness.nemesis.system import System
-from harness.targets import Target
 
 
 class HalfOpen:

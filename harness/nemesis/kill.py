@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import CanKill, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -16,7 +17,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 KILLS = (CanKill, "cannot kill processes")
 

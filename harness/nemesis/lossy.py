@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import CanLose, Environment
 from harness.nemesis import links, victims
 from harness.nemesis.availability import lacking
@@ -18,7 +19,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 LOSS_PERCENT = 20
 

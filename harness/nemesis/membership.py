@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import Any
 
+from harness.db import ChangesMembers, HasSnapshots, Target
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
@@ -25,7 +26,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.nemesis.upgrade import STARTS
-from harness.targets import ChangesMembers, HasSnapshots, Target
 from harness.topology import SLOTS, Shard
 
 KNOWN_NS = 10**9  # within which the shards know of a new one

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import CanKill, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.kill import KILLS, Killed
@@ -20,7 +21,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 LATEST_MS = 160  # a move of few keys takes a little less
 

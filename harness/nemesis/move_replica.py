@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from harness.db import MovesReplicas, Target
 from harness.environments.protocol import Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -18,7 +19,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 from harness.nemesis.upgrade import STARTS
-from harness.targets import MovesReplicas, Target
 
 MOVES = (MovesReplicas, "does not support moving a replica to another shard")
 

@@ -16,13 +16,13 @@ from typing import Annotated, Any, NamedTuple, TypedDict
 
 from msgspec import Meta
 
+from harness.db import MovesSlots, Target
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
 from harness.points import sometimes
-from harness.targets import MovesSlots, Target
 from harness.topology import SLOTS, slot_of
 
 LOOK_S = 0.05

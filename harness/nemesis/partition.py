@@ -19,6 +19,7 @@ from typing import Annotated, Any, ClassVar, Literal, TypedDict
 
 from msgspec import Meta
 
+from harness.db import HasBus, Target
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
@@ -38,7 +39,6 @@ from harness.nemesis.protocol import (
 from harness.nemesis.slow import CUTS, LINKS
 from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG
-from harness.targets import HasBus, Target
 from harness.topology import Shard, Topology
 
 TRIES = 50  # attempts to draw a grudge that cuts a link in use and is tolerated by the target

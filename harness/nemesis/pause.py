@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import CanPause, Environment
 from harness.history.pauses import REPLIED
 from harness.nemesis import victims
@@ -19,7 +20,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 PAUSES = (CanPause, "cannot pause processes")
 PING = b"*1\r\n$4\r\nPING\r\n"

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import HasLease, Target
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -23,7 +24,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import HasLease, Target
 
 LEASE_MS = 600  # of a target that has none
 Ms = Annotated[int, Meta(ge=1, le=10_000)]

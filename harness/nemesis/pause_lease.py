@@ -7,13 +7,13 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import HasLease, Target
 from harness.environments.protocol import CanPause, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.pause import PAUSES, PauseProbe
 from harness.nemesis.protocol import Arguments, DrawContext, Layer, NoPrimary, Traits
 from harness.nemesis.restart import Done
 from harness.nemesis.system import System
-from harness.targets import HasLease, Target
 
 PAUSE_COUNT = 3
 PAUSE_MS_MAX, BETWEEN_MS_MAX = 7000, 2000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from harness.db import Target
 from harness.environments.protocol import CanCutPower, Environment, LostPower
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -16,7 +17,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 POWER = (CanCutPower, "cannot simulate power failures")
 

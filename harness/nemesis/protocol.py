@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol, get_args, runtime_checkable
 
+from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment
 from harness.nemesis.system import System
-from harness.targets import Disturbance, Target
 
 Arguments = dict[str, Any]
 

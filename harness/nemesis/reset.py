@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis import links, victims
 from harness.nemesis.availability import lacking
@@ -11,7 +12,6 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Trai
 from harness.nemesis.restart import Done
 from harness.nemesis.slow import LINKS
 from harness.nemesis.system import System
-from harness.targets import Target
 
 
 class Reset:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.db import Target
 from harness.environments.protocol import CanKill, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
 from harness.nemesis.kill import KILLS
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
-from harness.targets import Target
 
 
 class Restart:

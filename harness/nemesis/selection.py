@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from harness.db import Target
 from harness.environments.protocol import Environment, Preloads
 from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
 from harness.spec import ALL
-from harness.targets import Target
 
 
 def in_order(faults: Iterable[Fault]) -> list[Fault]:

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import (
     CanCutClients,
     CanPartition,
@@ -24,7 +25,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Target
 
 DELAY_MS = 100
 CUTS = (CanPartition, "cannot block or delay traffic between nodes")

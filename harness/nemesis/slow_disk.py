@@ -6,11 +6,11 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import HasLease, Target
 from harness.environments.protocol import CanSlowDisks, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
-from harness.targets import HasLease, Target
 
 SLOWS = (CanSlowDisks, "cannot slow down disks")
 SYNCS = "the time of syncs"  # which one fault at a time borrows

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import lacking
@@ -23,7 +24,6 @@ from harness.nemesis.protocol import (
 from harness.nemesis.slow import CUTS
 from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG, spare
-from harness.targets import Target
 
 AFTER_MS = 400  # about as long as another process of the log takes to lead it
 

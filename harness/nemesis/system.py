@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
+from harness.db import HasLog, Target
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Grudge, Network
 from harness.nemesis.grudges import flows, join
-from harness.targets import HasLog, Target
 
 E_co = TypeVar("E_co", bound=Environment, covariant=True)
 T_co = TypeVar("T_co", bound=Target, covariant=True)

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis import links, victims
 from harness.nemesis.availability import lacking
@@ -19,7 +20,6 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.slow import LINKS, only_clients
 from harness.nemesis.system import System
-from harness.targets import Target
 
 KB_PER_S = (10, 30, 100, 300)
 

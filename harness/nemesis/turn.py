@@ -13,6 +13,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import lacking
@@ -20,7 +21,6 @@ from harness.nemesis.partition import NAMED, Cut, prepared
 from harness.nemesis.protocol import Arguments, DrawContext, rolled_back_on_failure
 from harness.nemesis.slow import CUTS
 from harness.nemesis.system import System
-from harness.targets import Target
 
 DEAF_MS = (100, 250)  # longer than from one renewal to the next, and shorter than a lease
 

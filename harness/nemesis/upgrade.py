@@ -7,6 +7,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import Failover, HandsOver, Target, Upgradable
 from harness.environments.protocol import CanKill, CanStart, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis.availability import lacking
@@ -14,7 +15,6 @@ from harness.nemesis.kill import KILLS
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.restart import Done
 from harness.nemesis.system import System
-from harness.targets import Failover, HandsOver, Target, Upgradable
 
 BETWEEN_MS = 500
 RELIEVE_NS = 8 * 10**9

@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Mapping
 from typing import Any, TypedDict, get_args
 
+from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment, Guarded
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.addresses import is_socket
@@ -25,7 +26,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import Disturbance, Target
 
 COMMAND_S = 9.0  # healing takes three commands within the time limit of a fault
 ENDS_S = 2.0  # within which the effect must be gone after healing

@@ -15,11 +15,11 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import Failover, WatchedBySentinels
 from harness.errors import UsageError
 from harness.nemesis.grudges import flows
 from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
 from harness.nemesis.system import System
-from harness.targets import Failover, WatchedBySentinels
 from harness.topology import Shard, Topology
 
 HELPERS_PERCENT = 40  # how often a process that is not a node is drawn, if there are any

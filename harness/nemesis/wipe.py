@@ -7,6 +7,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import HasLog, Target
 from harness.environments.protocol import CanKill, CanWipe, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis.availability import lacking
@@ -20,7 +21,6 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.targets import HasLog, Target
 
 READMITTED_NS = 20 * 10**9
 WIPES = (CanWipe, "cannot erase disks")

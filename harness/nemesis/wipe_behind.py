@@ -13,6 +13,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
+from harness.db import Target
 from harness.environments.protocol import Environment, Grudge
 from harness.nemesis import grudges
 from harness.nemesis.availability import lacking
@@ -29,7 +30,6 @@ from harness.nemesis.protocol import (
 from harness.nemesis.slow import CUTS
 from harness.nemesis.system import System
 from harness.nemesis.wipe import LOG, WIPES, Wiped
-from harness.targets import Target
 
 BEHIND_MS = (250, 450)  # the others may have to elect a leader first
 

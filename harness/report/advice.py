@@ -9,7 +9,7 @@ from itertools import pairwise
 import msgspec
 
 from harness.history.record import Results, RunRecord
-from harness.suggestions import options_of
+from harness.inputs.suggestions import options_of
 from harness.verdicts import UNKNOWN
 from harness.violations import type_of
 

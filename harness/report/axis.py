@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.claims.availability import GAP_NS
+from harness.checkers.health.availability import GAP_NS
 from harness.history import sentences
 from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results

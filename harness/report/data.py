@@ -15,9 +15,8 @@ from typing import Any
 
 import msgspec
 
-from harness.application.checking.loss_summary import Term
-from harness.checkers.claims.performance import series
-from harness.checkers.claims.sessions import Place
+from harness.checkers.health.performance import series
+from harness.checkers.replication.sessions import Place
 from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord, Scope, Verdict
@@ -25,6 +24,7 @@ from harness.history.recorded import Recorded
 from harness.judging.extent import extent
 from harness.judging.headline import with_headlines
 from harness.judging.moment import moment
+from harness.redis.application.checking.loss_summary import Term
 from harness.report import earlier, happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis

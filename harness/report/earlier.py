@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.claims.findings import Finding, Surroundings
+from harness.checkers.findings import Finding, Surroundings
 from harness.checkers.witness import witnesses
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Pair

@@ -13,7 +13,7 @@ import msgspec
 from markupsafe import Markup
 
 from harness.checkers.accesses import is_transaction
-from harness.checkers.claims.findings import OUTCOMES, Row
+from harness.checkers.findings import OUTCOMES, Row
 from harness.checkers.witness import Edge, Order, Witness, witnesses
 from harness.history.moments import are_real
 from harness.history.names import client_name

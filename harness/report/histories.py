@@ -9,7 +9,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.claims.performance import ENOUGH, series
+from harness.checkers.health.performance import ENOUGH, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real

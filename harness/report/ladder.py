@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.checkers.claims.sessions import RUNGS, Place
 from harness.checkers.consistency.checker import implied
+from harness.checkers.replication.sessions import RUNGS, Place
 
 
 def ladder(places: Sequence[Place]) -> list[tuple[str, list[str]]]:

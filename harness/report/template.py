@@ -18,7 +18,7 @@ import msgspec
 from markupsafe import Markup
 
 from harness.printing import as_shown
-from harness.titles import title
+from harness.violations.titles import title
 
 VIEWER: Final = Path(__file__).with_name("viewer")
 SCRIPTS: Final = (

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from harness.checkers.claims.promotions import terms_of_primaries
+from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
 from harness.judging.moment import Moment

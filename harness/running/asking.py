@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 import msgspec
 
+from harness.db import Evicts, HasRepairs, MovesSlots, ReportsDoubts
 from harness.history.events import Doubt
-from harness.probes.copies import compare
-from harness.probes.departures import gone
-from harness.probes.routes import routes
-from harness.probes.slot_owners import owners
+from harness.redis.probes.departures import gone
+from harness.redis.probes.replica_data import compare
+from harness.redis.probes.routes import routes
+from harness.redis.probes.slot_owners import owners
 from harness.running.context import RunContext
-from harness.targets import Evicts, HasRepairs, MovesSlots, ReportsDoubts
 from harness.topology import slot_of
 
 

@@ -10,9 +10,7 @@ from typing import Any
 
 import msgspec
 
-from harness.application.running.program import program_of
-from harness.clients import Guiding, WriteConcern
-from harness.drivers import command_of
+from harness.db import Discovers, Target, TargetOptions
 from harness.environments.external import parse_nodes
 from harness.environments.protocol import (
     CanReplay,
@@ -30,10 +28,12 @@ from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
+from harness.redis.application.running.program import program_of
+from harness.redis.client import Guiding, WriteConcern
+from harness.redis.drivers import command_of
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.spec import ALL, NONE, Spec
-from harness.targets import Discovers, Target, TargetOptions
 from harness.workloads.base import Divisible, Workload
 
 TRAFFIC = "traffic.bin"  # what other programs say, in the folder of a run

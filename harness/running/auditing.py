@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from harness.db import HasAudit, HasBugs
 from harness.errors import EnvironmentFailed
 from harness.history.events import Alarm, BugHit, Crashed, Doubt, Ended, ProcessEnded
 from harness.running.context import RunContext
 from harness.running.crashes import exits_and_crashes
 from harness.running.invariants import broken_in
-from harness.targets import HasAudit, HasBugs
 from harness.workloads.values import Values
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from harness.clients import Apply, DatabaseClient, KeysOf, WriteConcern, concerned
-from harness.clients.concern import LEAST_TIMEOUT_S
-from harness.clients.turns import AT_ONCE, Turns
+from harness.redis.client import Apply, DatabaseClient, KeysOf, WriteConcern, concerned
+from harness.redis.client.connect_limit import AT_ONCE, Turns
+from harness.redis.client.write_concern import LEAST_TIMEOUT_S
 from harness.running.assembly import Parts
 from harness.streams import stream
 from harness.workloads.base import Patient

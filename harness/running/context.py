@@ -11,7 +11,7 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed, RedisConnection
+from harness.db import MarksTakeovers
 from harness.environments.protocol import CanStart, CanWatchPoints
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, Nothing
@@ -19,15 +19,15 @@ from harness.history.events import What
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import ELECTION_S, Nemesis
-from harness.probes.clocks import Clocks
-from harness.probes.rivals import Rivals
+from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.probes.clocks import Clocks
+from harness.redis.probes.stale_primary import Rivals
 from harness.results import Run
 from harness.running.assembly import Parts
 from harness.running.clients import Clients
 from harness.running.events import Channel, Event, Listener, Message, PhaseBegan
 from harness.running.primaries import Primaries
 from harness.running.versions import versions
-from harness.targets import MarksTakeovers
 from harness.topology import Shard
 
 ASK_TIMEOUT_S = 5.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from harness.checkers.claims.recovery import USUAL_S
+from harness.checkers.health.recovery import USUAL_S
 from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, TimeLimit
@@ -12,7 +12,7 @@ from harness.history.events import FaultBegan, Healed, Settled
 from harness.history.events import invoked as invocation_of
 from harness.history.record import PlannedFault
 from harness.nemesis.schedule import Planned
-from harness.probes.recovery import await_recovery
+from harness.redis.probes.recovery import await_recovery
 from harness.running.context import RunContext
 
 HEALINGS = 3  # attempts to undo a fault

@@ -14,10 +14,10 @@ import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping
 
+from harness.db import HasInvariants, Target
 from harness.environments.protocol import PassesOnLogs
 from harness.history.events import InvariantBroken
 from harness.running.context import RunContext
-from harness.targets import HasInvariants, Target
 
 STAMP = r"(?:[\d.]+ \S+ )?"  # the time and the process, in logs of a simulation
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from harness.db import Target, TellsLag
 from harness.history.events import LagSeen
-from harness.targets import Target, TellsLag
 
 TIMES_A_LINE = 100  # of the history
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from harness.application.running.phase import apply
+from harness.redis.application.running.phase import apply
+from harness.redis.drivers.phase import call
 from harness.running.asking import ask_nodes
 from harness.running.auditing import audit, look_for_crashes
 from harness.running.context import RunContext
-from harness.running.driver import call
 from harness.running.driving import drive, play, read_again
 from harness.running.healing import heal
 from harness.running.starting import connect, prepare, start

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, get_type_hints
 
 import msgspec
 
+from harness.db import Disturbance, FailsOver, HasLease, WatchedBySentinels
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
 from harness.history.migrations import check_known, upgraded
@@ -31,7 +32,6 @@ from harness.nemesis.system import System
 from harness.running.storm import draw_storm
 from harness.spec import ALL, Spec
 from harness.streams import stream
-from harness.targets import Disturbance, FailsOver, HasLease, WatchedBySentinels
 
 TRIES = 100  # to draw a plan with a fault that can hurt the target
 ONE_CYCLE_S = 8.0  # a shorter run has room for one cycle only

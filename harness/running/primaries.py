@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
+from harness.db import Target, TellsRoles
 from harness.environments.protocol import Environment
 from harness.history.events import NodeRole, RolesSeen, What
 from harness.history.events import Primaries as PrimariesSeen
 from harness.running.lag import Lag
-from harness.targets import Target, TellsRoles
 
 CHANGES_A_LINE = 20  # of the history
 SAMPLE_S = 0.25

@@ -6,11 +6,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from harness.history.record import Asked, Found, Promise, RunRecord
-from harness.running.assembly import key_prefix
-from harness.running.context import RunContext
-from harness.suggestions import options_of
-from harness.targets import (
+from harness.db import (
     HasInvariants,
     MakesPromises,
     SuggestsOptions,
@@ -18,6 +14,10 @@ from harness.targets import (
     Volatile,
     WaitsToFailOver,
 )
+from harness.history.record import Asked, Found, Promise, RunRecord
+from harness.inputs.suggestions import options_of
+from harness.running.assembly import key_prefix
+from harness.running.context import RunContext
 from harness.workloads.base import Scripted
 
 

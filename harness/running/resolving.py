@@ -17,21 +17,21 @@ from typing import Any
 
 import msgspec
 
-from harness.clients import WriteConcern, parse_concern
-from harness.clients.concern import LEAST_TIMEOUT_S
+from harness.db import LeavesToSentinels, StartedByCommand
 from harness.environments.nodes import node_names
 from harness.errors import UsageError
 from harness.history.record import Asked, PlannedFault, RunRecord, TargetInfo
 from harness.inputs.credentials import Credentials
+from harness.inputs.placement import naming
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.place import naming
+from harness.redis.client import WriteConcern, parse_concern
+from harness.redis.client.write_concern import LEAST_TIMEOUT_S
+from harness.redis.workloads.driver import Driven
 from harness.registry import load
 from harness.running.world import with_world
 from harness.spec import ALL, FLAGS, Spec
-from harness.targets import LeavesToSentinels, StartedByCommand
 from harness.workloads.base import Workload, WorkloadOptions
-from harness.workloads.driven import Driven
 from harness.workloads.values import Values
 
 TARGETS, ENVIRONMENTS, WORKLOADS = "harness.targets", "harness.environments", "harness.workloads"

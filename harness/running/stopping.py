@@ -6,12 +6,12 @@ import contextlib
 from collections.abc import Sequence
 from functools import partial
 
-from harness.clients import RedisConnection
 from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed
 from harness.history.events import invoked as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import counted
+from harness.redis.client import RedisConnection
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.topology import slot_of

@@ -23,8 +23,8 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
-from harness.campaign import UNFIT
 from harness.errors import HarnessError
+from harness.pipeline import UNFIT
 from harness.report.overview import FIGURES, differences, tests
 from harness.report.template import policy, rendered
 from harness.results.listing import Entry

@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 from typing import Final
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import HarnessError
 from harness.report.data import document
 from harness.report.page import render
@@ -61,15 +61,15 @@ def _is_of_today(report: Path) -> bool:
 def _live(path: Path) -> str | None:
     try:
         return live.page(path)
-    except (HarnessError, *campaign.UNFIT):
+    except (HarnessError, *pipeline.UNFIT):
         return None
 
 
 def _anew(run: Run) -> str:
     """Return the report of a judged run; "" if its files do not tell enough."""
     try:
-        found = campaign.judged_before(run)
+        found = pipeline.judged_before(run)
         keys_of = found.workload.keys_of
         return render(document(found.record, found.results, found.recorded, keys_of), run.path)
-    except (HarnessError, *campaign.UNFIT):
+    except (HarnessError, *pipeline.UNFIT):
         return ""

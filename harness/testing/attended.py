@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from harness.application.running.variables import variables
+from harness.db import FailsOver
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.events import FaultBegan, FaultEnded, invoked, was_skipped
@@ -19,12 +19,12 @@ from harness.inputs.addresses import joined
 from harness.nemesis.nemesis import ELECTION_S, RETRY_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
+from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
 from harness.running.plan import LEAST_S
 from harness.running.record import record_of
 from harness.spec import NONE
 from harness.streams import stream
-from harness.targets import FailsOver
 from harness.testing.asked import asked
 
 SETTLE_S = 60.0

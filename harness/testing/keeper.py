@@ -28,13 +28,13 @@ from typing import Any
 import msgspec
 import uvicorn
 
-from harness import campaign
-from harness.application.running.phase import apply, environment_of, unheard
-from harness.application.running.traffic import recorded
+from harness import pipeline
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.events import Doubt
 from harness.history.record import Plan
-from harness.probes.recovery import await_recovery
+from harness.redis.application.running.phase import apply, environment_of, unheard
+from harness.redis.application.running.traffic import recorded
+from harness.redis.probes.recovery import await_recovery
 from harness.results import plan_run
 from harness.running.context import RunContext
 from harness.running.phases import APPLICATION
@@ -91,7 +91,7 @@ class Keeper:
         """Run the database until somebody ends it, and leave word of how that went."""
         self._entry.write(self._kept)
         try:
-            campaign.run(
+            pipeline.run(
                 self._asked.spec, self._folder, plan=Plan(), password=self._asked.password,
                 say=lambda text: self._starter.tell(doing=text),
                 phases=[self._attend if phase is apply else phase for phase in APPLICATION],

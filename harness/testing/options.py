@@ -15,9 +15,9 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import read
 from harness.inputs.credentials import login_of
+from harness.inputs.env_options import Option
+from harness.inputs.placement import DECLARED
 from harness.inputs.typed import number, seconds, size, whole
-from harness.options import Option
-from harness.place import DECLARED
 from harness.registry import meant
 from harness.spec import FLAGS, Spec, parse_concurrency, parse_options, usual_port
 

@@ -10,10 +10,13 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.claims.bank import NUMBER, TRANSFERS, LinearizableBank, ListedTransfers
-from harness.checkers.claims.loss import LossInSeconds
+from harness.checkers.datatypes.bank import NUMBER, TRANSFERS, LinearizableBank, ListedTransfers
+from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
-from harness.clients import (
+from harness.db import Disturbance
+from harness.generators import Context, Generator, Step, invocation
+from harness.history.operations import Op
+from harness.redis.client import (
     Form,
     RedisConnection,
     replies,
@@ -21,9 +24,6 @@ from harness.clients import (
     whole_transaction,
     with_role,
 )
-from harness.generators import Context, Generator, Step, invocation
-from harness.history.operations import Op
-from harness.targets import Disturbance
 from harness.workloads.base import WorkloadOptions, final_reads, in_groups, log_claims
 
 ACCOUNTS = 3

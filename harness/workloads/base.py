@@ -10,10 +10,10 @@ from typing import Any, Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.acknowledged import Effect
-from harness.checkers.claims.log_audit import LogAudit, Traced
+from harness.checkers.durability.acknowledged import Effect
+from harness.checkers.durability.log_audit import LogAudit, Traced
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, WriteConcern, replies
+from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment
 from harness.generators import (
     AnyOf,
@@ -31,7 +31,7 @@ from harness.generators import (
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
-from harness.targets import Disturbance, Target
+from harness.redis.client import Form, RedisConnection, WriteConcern, replies
 from harness.workloads.values import Values
 
 

@@ -7,14 +7,14 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.counter import CounterAccounting
+from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, with_role
+from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.counter import Counter as CounterModel
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, replies, with_role
 from harness.workloads.base import WorkloadOptions, final_reads, log_claims
 
 READS_PERCENT = 25

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Set
 
 from msgspec.structs import replace
 
-from harness.checkers.claims.loss import LossInSeconds
+from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
 from harness.history.operations import Op
 from harness.workloads.transactions import OnGroups

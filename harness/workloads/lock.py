@@ -13,13 +13,13 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.lock import Exclusion, FencingTokens, LinearizableLeases
+from harness.checkers.datatypes.lock import Exclusion, FencingTokens, LinearizableLeases
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, with_role
+from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.points import sometimes
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, replies, with_role
 from harness.workloads.base import WorkloadOptions, final_reads, log_claims
 
 LOCKS = 20

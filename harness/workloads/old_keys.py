@@ -13,9 +13,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from harness.clients import RedisConnection, WrongReply, replies, with_roles
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
+from harness.redis.client import RedisConnection, WrongReply, replies, with_roles
 from harness.workloads.base import WorkloadOptions
 
 KEYS = 1000

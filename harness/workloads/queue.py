@@ -21,12 +21,17 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.claims.kept import KeptElements, settled
-from harness.checkers.claims.queue import QueueAccounting
-from harness.checkers.claims.served import ServedInTurn
+from harness.checkers.datatypes.blocking_order import ServedInTurn
+from harness.checkers.datatypes.pending_elements import KeptElements, settled
+from harness.checkers.datatypes.queue import QueueAccounting
 from harness.checkers.linearizability import Budget, Linearizable
 from harness.checkers.verdict import Checker
-from harness.clients import (
+from harness.db import Disturbance
+from harness.generators import Context, Generator, On, Once, Step, invocation, phases
+from harness.history.operations import Op
+from harness.history.recorded import Recorded
+from harness.models.list_queue import ListQueue
+from harness.redis.client import (
     Form,
     RedisConnection,
     WrongReply,
@@ -34,11 +39,6 @@ from harness.clients import (
     whole_transaction,
     with_role,
 )
-from harness.generators import Context, Generator, On, Once, Step, invocation, phases
-from harness.history.operations import Op
-from harness.history.recorded import Recorded
-from harness.models.list_queue import ListQueue
-from harness.targets import Disturbance
 from harness.workloads.base import WorkloadOptions, effects_by_way, final_reads, log_claims
 
 ELEMENTS_A_KEY = 50  # in a longer queue, a wrong order of pushes would be noticed very late

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, transaction, with_role
+from harness.db import Disturbance
 from harness.generators import (
     Context,
     Generator,
@@ -18,7 +18,7 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.models.register import CasRegister
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.workloads import old_keys
 from harness.workloads.base import (
     WorkloadOptions,

@@ -13,22 +13,22 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.loss import LossInSeconds
-from harness.checkers.claims.replicas import (
+from harness.checkers.durability.loss import LossInSeconds
+from harness.checkers.linearizability import Linearizable
+from harness.checkers.replication.replica_reads import (
     Converged,
     GrowingPrefixes,
     LostReads,
     Staleness,
     ValuesOfNodes,
 )
-from harness.checkers.claims.sessions import ModelsByNode
-from harness.checkers.linearizability import Linearizable
+from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, WrongReply, replies, whole_transaction
+from harness.db import Disturbance
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, WrongReply, replies, whole_transaction
 from harness.workloads.base import (
     WorkloadOptions,
     final_reads,

@@ -8,19 +8,26 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.claims.loss import LossInSeconds
-from harness.checkers.claims.replicas import ValuesOfNodes
-from harness.checkers.claims.sessions import ModelsByNode
+from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
+from harness.checkers.replication.replica_reads import ValuesOfNodes
+from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, with_role
-from harness.clients.concern import LEAST_TIMEOUT_S, WAIT_MS
+from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, replies, with_role
+from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
+from harness.redis.workloads.write_variants import (
+    FORMS,
+    WAYS,
+    WOKEN,
+    move_when_pushed,
+    source_of,
+    write_by,
+)
 from harness.workloads.base import WorkloadOptions, final_reads, log_claims, read_without
-from harness.workloads.write_ways import FORMS, WAYS, WOKEN, move_when_pushed, source_of, write_by
 
 APPENDS_A_KEY = 200
 LISTS = 2  # the newest ones, which are in use

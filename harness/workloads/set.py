@@ -11,11 +11,11 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.claims.loss import LossInSeconds
-from harness.checkers.claims.set import KINDS, MISSING, READ_ONLY, SetAccounting
+from harness.checkers.datatypes.set import KINDS, MISSING, READ_ONLY, SetAccounting
+from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, with_role
+from harness.db import Disturbance
 from harness.generators import (
     Context,
     Generator,
@@ -24,7 +24,7 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.models.set import GrowSet
-from harness.targets import Disturbance
+from harness.redis.client import Form, RedisConnection, replies, with_role
 from harness.workloads.base import WorkloadOptions, final_reads, log_claims
 
 READS_PERCENT = 30

@@ -12,27 +12,27 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.claims.aborts import AbortedForAReason
-from harness.checkers.claims.isolation import StrongestLevel
+from harness.checkers.datatypes.aborts import AbortedForAReason
+from harness.checkers.datatypes.transactions import StrongestLevel
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.clients import Form, RedisConnection, replies, whole_transaction, with_role
+from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.models.transactions import Transactions
-from harness.targets import Disturbance
-from harness.workloads import transaction_scripts, transaction_watching
-from harness.workloads.base import WorkloadOptions, final_reads, in_groups, log_claims
-from harness.workloads.transaction_pipelines import IN_PIPELINE, in_pipeline
-from harness.workloads.transaction_watching import (
+from harness.redis.bindings import transaction_scripts, transaction_watch
+from harness.redis.bindings.transaction_pipelines import IN_PIPELINE, in_pipeline
+from harness.redis.bindings.transaction_watch import (
     ABORTED,
     DISCARDED,
     REFUSED,
     give_up,
     send_watched,
 )
-from harness.workloads.transaction_writes import APART, NEVER, OF_LISTS, OF_REGISTERS, Writes
+from harness.redis.bindings.transaction_writes import APART, NEVER, OF_LISTS, OF_REGISTERS, Writes
+from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
+from harness.workloads.base import WorkloadOptions, final_reads, in_groups, log_claims
 
 KEYS = 3
 GROUP = 5  # workers per group of keys
@@ -74,7 +74,7 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
         if share < SCRIPTS_PERCENT:
             f, how = "script", pick(self.scripts)
         elif share < SCRIPTS_PERCENT + WATCHED_PERCENT:
-            f, how = "watched", pick(transaction_watching.WAYS)
+            f, how = "watched", pick(transaction_watch.WAYS)
         else:
             f, how = "txn", pick(WAYS)
         count, steps = self.count, []

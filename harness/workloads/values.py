@@ -18,8 +18,8 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from harness.clients import WrongReply, replies
 from harness.history.events import LogEntry
+from harness.redis.client import WrongReply, replies
 from harness.streams import stream
 
 PERIOD: Final = 1024  # after so many numbers the rule begins again

@@ -6,9 +6,8 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
-from targets.engine import (
+from targets.engine.datatypes import (
     bits,
-    dumping,
     field_expiry,
     geo,
     hashes,
@@ -19,7 +18,6 @@ from targets.engine import (
     objects,
     publishing,
     scanning,
-    scripting,
     sets,
     sortedset_algebra,
     sortedsets,
@@ -32,12 +30,14 @@ from targets.engine import (
     strings,
 )
 from targets.engine.execution import Commands
+from targets.engine.lua import eval_commands
+from targets.engine.serialization import dump_restore
 from targets.engine.table import merged
 from targets.engine.version import REFERENCE, Number, Version
 
 _MODULES = (
     bits,
-    dumping,
+    dump_restore,
     geo,
     hashes,
     hyperloglog,
@@ -46,7 +46,7 @@ _MODULES = (
     objects,
     publishing,
     scanning,
-    scripting,
+    eval_commands,
     sets,
     sortedset_algebra,
     sortedsets,

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
-from targets.engine import listpack
+from targets.engine.serialization import listpack
 from targets.engine.values import Hash, Set, Stream, Value
 from targets.engine.version import Version
 

@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from targets.engine.functions import library_of
-from targets.engine.interpreter import SOURCE_BYTES_MAX
+from targets.engine.lua.functions import library_of
+from targets.engine.lua.interpreter import SOURCE_BYTES_MAX
 from targets.engine.resp import Command
 from targets.engine.state import State
 from targets.engine.table import FUNCTIONS, CommandSpec

@@ -7,18 +7,18 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from typing import Any
 
-from targets.engine import digest, rdb, rdb_file
 from targets.engine.commands import commands_of
 from targets.engine.encodings import Encodings
 from targets.engine.estimate import brief, work_of
 from targets.engine.events import Notifying
 from targets.engine.execution import Call
-from targets.engine.functions import library_of
+from targets.engine.lua.eval_commands import flags_of
+from targets.engine.lua.functions import library_of
+from targets.engine.lua.scripts import may_write
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
 from targets.engine.resp import Command, Error
-from targets.engine.rewrite import rewritten
-from targets.engine.scripting import flags_of
-from targets.engine.scripts import may_write
+from targets.engine.serialization import digest, rdb, rdb_file
+from targets.engine.serialization.aof_rewrite import rewritten
 from targets.engine.served import served_by
 from targets.engine.state import State
 from targets.engine.table import CommandSpec

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from harness.db import TargetOptions
 from harness.errors import UsageError
-from harness.suggestions import Suggestion
-from harness.targets import TargetOptions
+from harness.inputs.suggestions import Suggestion
 from targets.memorydb_py.node.settings import MARGIN_MS, Settings
 from targets.servers.options import described
 

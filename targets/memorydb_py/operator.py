@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from harness.clients.replies import role as role_name
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
+from harness.redis.client.replies import role as role_name
 from targets.control import ControlPath
 from targets.memorydb_py.audit.auditor import Auditor
 from targets.memorydb_py.deployment import Attachment, Deployment

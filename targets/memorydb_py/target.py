@@ -18,11 +18,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from harness.clients import RedisConnection
+from harness.db import Digests, Disturbance, LogEntry, Promise, TargetInfo, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import RealHost
-from harness.targets import Digests, Disturbance, LogEntry, Promise, TargetInfo, TargetOptions
+from harness.redis.client import RedisConnection
 from harness.topology import Topology, parted
 from targets.bugs import Planted
 from targets.control import ControlPath

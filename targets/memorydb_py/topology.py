@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.clients.replies import role as role_name
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
+from harness.redis.client.replies import role as role_name
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, Refreshed
 

@@ -15,10 +15,10 @@ from typing import Final
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed, RedisConnection
 from harness.environments.protocol import CanStart, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.host import Address
+from harness.redis.client import ConnectFailed, RedisConnection
 
 PROCESS: Final = "balancer"
 KINDS: Final = ("role", "sentinels")

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path, PurePath
 
-from harness.binaries import version_of
 from harness.errors import UsageError
+from harness.redis.binaries import version_of
 
 Find = Callable[[str | None], PurePath]
 

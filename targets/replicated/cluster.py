@@ -22,14 +22,14 @@ from typing import Any
 
 from msgspec import structs
 
-from harness.clients import Credentials, RedisConnection
+from harness.db import NodeRole, SlotsRepaired, TargetOptions
 from harness.environments.nodes import of_bus
 from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.addresses import shown
-from harness.suggestions import Suggestion
-from harness.targets import NodeRole, SlotsRepaired, TargetOptions
+from harness.inputs.suggestions import Suggestion
+from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, parted
 from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unless_refused
 from targets.replicated.discovery import AWAY, Member, cluster_nodes, members

@@ -17,10 +17,10 @@ import shutil
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
+from harness.db import TargetInfo, TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.inputs.addresses import shown
-from harness.targets import TargetInfo, TargetOptions
 from targets.replicated.durability import ask_settings, weakness_of_nodes
 from targets.replicated.operator import START_TIMEOUT_S, OperatorFailover
 

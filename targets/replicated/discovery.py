@@ -11,12 +11,12 @@ import redis.exceptions as rx
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from harness.clients import SYNC_PARSER, mismatch
 from harness.errors import LoginRefused, Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
+from harness.redis.client import SYNC_PARSER, mismatch
 from targets.control import fields
 
 ASK_S = 2.0

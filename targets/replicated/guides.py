@@ -14,8 +14,8 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed, RedisConnection
 from harness.host import Address
+from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import SLOTS, slot_of
 
 ASK_S = 0.5  # how long a client waits for a Sentinel before it asks the next one

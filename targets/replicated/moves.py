@@ -16,9 +16,9 @@ from collections.abc import Callable, Sequence
 
 import redis.exceptions as rx
 
-from harness.clients import Credentials
 from harness.errors import EnvironmentFailed
 from harness.host import Address
+from harness.redis.client import Credentials
 from targets.control import ControlPath
 from targets.replicated.atomic import AtomicMoves
 from targets.replicated.discovery import members

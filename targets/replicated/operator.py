@@ -20,13 +20,13 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from harness.clients import RedisConnection, mismatch
+from harness.db import Disturbance, NodeRole, TargetOptions
 from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
 from harness.errors import EnvironmentFailed, Unfinished, Unreachable, UsageError
 from harness.inputs.addresses import shown
+from harness.inputs.suggestions import Suggestion
 from harness.printing import echo
-from harness.suggestions import Suggestion
-from harness.targets import Disturbance, NodeRole, TargetOptions
+from harness.redis.client import RedisConnection, mismatch
 from harness.topology import Shard, Topology
 from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unless_refused
 from targets.replicated.discovery import mode_of

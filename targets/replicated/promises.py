@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.targets import Disturbance, Hunting, Promise, Trial, Weakness
+from harness.db import Disturbance, Hunting, Promise, Trial, Weakness
 
 _SYNCED: Final = Promise(
     "with appendfsync always, no acknowledged write is lost; with everysec, about one second of "

@@ -20,7 +20,7 @@ from typing import Any
 import redis.exceptions as rx
 from msgspec import structs
 
-from harness.clients import ConnectFailed, Credentials, RedisConnection
+from harness.db import NodeRole, TargetOptions
 from harness.environments.protocol import (
     CanAnnounce,
     CanRevive,
@@ -31,9 +31,9 @@ from harness.environments.protocol import (
 )
 from harness.errors import EnvironmentFailed, NotDone, UsageError
 from harness.host import Address
+from harness.inputs.suggestions import Suggestion
 from harness.inputs.typed import seconds
-from harness.suggestions import Suggestion
-from harness.targets import NodeRole, TargetOptions
+from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.topology import Topology
 from targets.control import Refreshed, suppress_unless_refused
 from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer

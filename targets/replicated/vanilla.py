@@ -18,13 +18,13 @@ from functools import partial
 from pathlib import Path, PurePath
 from typing import Any
 
-from harness.binaries import find_server, version_of
+from harness.db import Evicted, TargetInfo, TargetOptions
 from harness.environments.protocol import Environment, KnowsVersions, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
-from harness.suggestions import Suggestion
-from harness.targets import Evicted, TargetInfo, TargetOptions
+from harness.inputs.suggestions import Suggestion
+from harness.redis.binaries import find_server, version_of
 from targets.control import POLL_S, ControlPath, suppress_unless_refused
 from targets.replicated import promises
 from targets.replicated.binaries import Binaries, refuses_debug

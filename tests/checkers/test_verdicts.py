@@ -10,10 +10,10 @@ from xml.etree import ElementTree as ET
 import pytest
 from msgspec.structs import replace
 
-from harness import Spec, campaign, plan_run
-from harness.checkers.claims.availability import Availability
-from harness.checkers.claims.coverage import Coverage
-from harness.checkers.claims.performance import Performance, series
+from harness import Spec, pipeline, plan_run
+from harness.checkers.coverage import Coverage
+from harness.checkers.health.availability import Availability
+from harness.checkers.health.performance import Performance, series
 from harness.checkers.verdict import UNKNOWN, Verdict, worst
 from harness.errors import UsageError
 from harness.history import NEMESIS, History, Op
@@ -300,9 +300,9 @@ def test_a_verdict_does_not_ask_what_the_targets_code_says_now(
     monkeypatch.syspath_prepend(tmp_path)
     run = plan_run(tmp_path / "results", "mine")
     spec = Spec(target="passing:Mine", environment="simulated", time_limit_s=2, seed=1, rate=100)
-    before = campaign.run(spec, run)
+    before = pipeline.run(spec, run)
     sys.modules.pop("passing")
     (tmp_path / "passing.py").unlink()
     with pytest.raises(UsageError, match="passing"):
-        campaign.run(spec, plan_run(tmp_path / "results", "again"))
-    assert campaign.judge(run).results == before
+        pipeline.run(spec, plan_run(tmp_path / "results", "again"))
+    assert pipeline.judge(run).results == before

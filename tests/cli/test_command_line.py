@@ -17,8 +17,8 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from harness.binaries import find_server
 from harness.cli import run_command, text
+from harness.redis.binaries import find_server
 from targets.replicated import operator
 from tests.conftest import processes_of
 from tests.support.conditions import PROGRESS, closed_port, recorded, wait_until

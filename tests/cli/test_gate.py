@@ -16,7 +16,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import xmlschema
 
-from harness import campaign
+from harness import pipeline
 from harness.cli.commands import run_command
 from harness.results import is_replaceable
 from tests.conftest import ROOT
@@ -127,7 +127,7 @@ def test_an_interrupted_run_is_in_the_files(folder: Path, monkeypatch: pytest.Mo
     def interrupted(*args: object, **named: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(campaign, "run", interrupted)
+    monkeypatch.setattr(pipeline, "run", interrupted)
     assert run_command(["run", *VALID, "--junit", "j.xml", "--summary", "s.md"]) == 130
     assert counts(folder / "j.xml") == (0, 1, 0)
     assert "interrupted" in (folder / "s.md").read_text()
@@ -137,7 +137,7 @@ def test_a_crash_of_the_harness_does_not_leave_the_file_of_the_last_job(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert run_command(["run", *VALID, "--quiet", "--junit", "j.xml"]) == 0
-    monkeypatch.setattr(campaign, "run", None)  # the command itself fails to call it
+    monkeypatch.setattr(pipeline, "run", None)  # the command itself fails to call it
     assert run_command(["run", *VALID, "--junit", "j.xml"]) == 255
     assert counts(folder / "j.xml") == (0, 1, 0)
     assert run_command(["run", "--nodes", "x:y:z", "--junit", "j.xml"]) == 254

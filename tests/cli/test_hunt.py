@@ -12,13 +12,13 @@ import pytest
 
 from harness.cli import hunt
 from harness.cli.commands import run_command
+from harness.db import hunting_of
 from harness.formats.folders import histories
 from harness.hunt.draws import Draws
 from harness.hunt.engine import Found
 from harness.hunt.groups import _marker, _regression_test
 from harness.results import Run
 from harness.spec import Spec
-from harness.targets import hunting_of
 
 BUG = "reply-before-commit"
 HUNT = ["hunt", "--target", "memorydb", "--bug", BUG, "--workload", "register", "--nemesis",

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.cli import interrupts, matrix, run_command, screen, text
 from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
 from harness.cli.outputs import Outputs
@@ -31,7 +31,7 @@ from harness.hunt.groups import PROGRESS, Group
 from harness.hunt.selftest import Hunt
 from harness.results import Run, find_run
 from harness.results.listing import entries
-from harness.titles import title
+from harness.violations.titles import title
 
 RUN = "run --target redis-model --env simulated --workload set --rate 100 --seed 1"
 VALID = f"{RUN} --time-limit 1"
@@ -293,15 +293,15 @@ def while_checking(
     ctrl_c: Callable[[], None], monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[int], None]:
     """Return a function that schedules a number of Ctrl-C presses for the start of the checks."""
-    judge = campaign.judge
+    judge = pipeline.judge
 
     def schedule(presses: int) -> None:
-        def interrupted(*args: object) -> campaign.Judged:
+        def interrupted(*args: object) -> pipeline.Judged:
             for _ in range(presses):
                 ctrl_c()
             return judge(*args)
 
-        monkeypatch.setattr(campaign, "judge", interrupted)
+        monkeypatch.setattr(pipeline, "judge", interrupted)
 
     return schedule
 
@@ -313,14 +313,14 @@ def test_a_complete_run_is_reported_as_usual_despite_ctrl_c(
     capsys: pytest.CaptureFixture[str],
     phase: str,
 ) -> None:
-    execute = campaign.execute
+    execute = pipeline.execute
 
     def interrupted(*args: object, **named: object) -> None:
         execute(*args, **named)
         raise KeyboardInterrupt
 
     if phase == "cleanup":
-        monkeypatch.setattr(campaign, "execute", interrupted)
+        monkeypatch.setattr(pipeline, "execute", interrupted)
     else:
         while_checking(1)
     assert run_command([*VALID.split(), "--junit", "j.xml"]) == 0

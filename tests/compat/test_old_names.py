@@ -10,14 +10,14 @@ from unittest import mock
 
 import pytest
 
-from harness import Run, campaign
+from harness import Run, pipeline
 from harness.cli import run_command
-from harness.clients import WrongReply
 from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
 from harness.compat.plugins import current_name
 from harness.history import History, Op
 from harness.history.record import TargetInfo
 from harness.models.register import CasRegister
+from harness.redis.client import WrongReply
 from harness.registry import names
 from harness.running.resolving import make_workload
 from harness.spec import Spec
@@ -145,8 +145,8 @@ def test_a_run_is_judged_without_its_workload(tmp_path: Path) -> None:
     from harness.judge import judge
 
     run = Run(tmp_path / "run")
-    now = campaign.run(Spec(target="redis-model", environment="simulated", time_limit_s=2), run)
-    judged = campaign.judge(run)
+    now = pipeline.run(Spec(target="redis-model", environment="simulated", time_limit_s=2), run)
+    judged = pipeline.judge(run)
     assert judge(judged.recorded, run.read_record(), ["odd"]).claims == now.claims
 
 
@@ -169,7 +169,7 @@ def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
              f"{module}:Numbers", "--nemesis", "partition,pause", "--seed", "1",
              "--time-limit", "5", "--results", str(tmp_path))  # fmt: skip
     assert run_command([*words]) == 0
-    judged = campaign.judge(Run(tmp_path / "latest"))
+    judged = pipeline.judge(Run(tmp_path / "latest"))
     assert judged.record.target.target == "own-model"
     claims = judged.results.claims
     assert {"linearizable", "growing", "demoted"} <= claims.keys()

@@ -12,11 +12,11 @@ import asyncio
 import sys
 from pathlib import Path
 
+from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.nemesis import grudges
 from harness.registry import load
 from harness.spec import Place
-from harness.targets import TargetOptions
 
 
 async def reads(connection, timeout_s: float) -> bool:

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.binaries import find_server
 from harness.environments.docker import found, image
 from harness.environments.docker.engine import BESIDE, ends_here
 from harness.environments.files_needed import server_files
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.redis.binaries import find_server
 from tests.conftest import require
 from tests.environments.conftest import Ran, harness
 from tests.environments.test_docker import commands

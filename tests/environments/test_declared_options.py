@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from harness.cli.run import command as run_options
-from harness.place import DECLARED, Place, environment_of
+from harness.inputs.placement import DECLARED, Place, environment_of
 from harness.results import Run
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -86,7 +86,9 @@ def test_the_list_of_commands_is_printed_without_a_specification() -> None:
     code = "import sys, harness.cli as c; c.run_command(['--help']); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert "harness.cli.commands" in done.stdout.split()
-    assert not {"harness.place", "harness.spec", "harness.history"} & {*done.stdout.split()}
+    assert not {"harness.inputs.placement", "harness.spec", "harness.history"} & {
+        *done.stdout.split()
+    }
 
 
 def test_the_command_line_has_the_declared_options() -> None:
@@ -113,7 +115,9 @@ def test_wrong_declarations_break_no_command(installed: Path) -> None:
     made = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
     with (installed / "racks-1.0.dist-info" / "entry_points.txt").open("a") as file:
         for i, declared in enumerate(WRONG):
-            text = f"from harness.options import Option\n{made}\nOPTIONS = [{declared}]\n"
+            text = (
+                f"from harness.inputs.env_options import Option\n{made}\nOPTIONS = [{declared}]\n"
+            )
             if ":" not in declared:
                 (installed / f"wrong{i}.py").write_text(text)
             file.write(f"wrong{i} = {declared if ':' in declared else f'wrong{i}:OPTIONS'}\n")

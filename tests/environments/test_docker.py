@@ -18,11 +18,11 @@ import docker
 import pytest
 import redis.exceptions as rx
 
-from harness.binaries import find_server
 from harness.environments.docker import found, image
 from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.environments.ports import LOOPBACK, Ports
 from harness.inputs.credentials import Credentials
+from harness.redis.binaries import find_server
 from tests.cells import SECRETS, reference
 from tests.environments.conftest import Ran, Refused, harness
 from tests.environments.plans import in_turn, lossy_failover

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.binaries import find_server
 from harness.cli.list_ import places
 from harness.environments.docker import image
 from harness.environments.files_needed import server_files
 from harness.environments.preload.orders import library
 from harness.nemesis import catalogue
+from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments.conftest import harness
 from tests.environments.plans import in_turn

@@ -206,7 +206,7 @@ def test_a_primary_or_a_password_that_was_not_given_is_asked_for(
 
 def test_a_fault_between_clients_and_a_server_with_tls_is_not_refused_for_the_proxys_name() -> None:
     """The certificate must name the server, not the proxy by which it is reached."""
-    from harness.clients import Credentials, RedisConnection
+    from harness.redis.client import Credentials, RedisConnection
 
     credentials = Credentials(tls=True)
     connection = RedisConnection((LOOPBACK, 1), credentials, 1, certified_as="db.example")

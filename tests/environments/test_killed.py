@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.binaries import find_server
 from harness.environments.docker import image
 from harness.environments.files_needed import server_files
+from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog
 from tests.environments.test_external import Servers, servers  # noqa: F401

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.application.recording import frames
+from harness import pipeline
 from harness.environments.naming import Names
 from harness.environments.protocol import ServesApplications
+from harness.redis.application.recording import frames
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server
@@ -181,8 +181,8 @@ def test_a_cluster_that_announces_host_names(tmp_path: Path, late: bool) -> None
             target="cluster", addresses=addresses(ports[:1]), time_limit_s=60,
             application=f"{sys.executable} {program}", seed=1,
         )  # fmt: skip
-        campaign.execute(spec, folder := plan_run(tmp_path / "results", "names"))
+        pipeline.execute(spec, folder := plan_run(tmp_path / "results", "names"))
         assert ask(ports[1], "GET", "a") == "1"
-    results = campaign.judge(folder).results
+    results = pipeline.judge(folder).results
     assert results.valid == ("unknown" if late else True)
     assert ("to LOCALHOST:" in str(results.claims)) is late

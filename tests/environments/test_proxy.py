@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.application.recording import frames
 from harness.environments.ports import LOOPBACK
 from harness.environments.proxy_control import ProxyControl
 from harness.errors import EnvironmentFailed
+from harness.redis.application.recording import frames
 from tests.support.conditions import closed_port
 
 pytestmark = pytest.mark.real

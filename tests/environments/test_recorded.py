@@ -13,9 +13,9 @@ import pytest
 from redis.asyncio import Redis, RedisCluster, Sentinel
 from redis.exceptions import ConnectionError
 
-from harness.application.recording import frames
-from harness.application.recording.frames import Frame
 from harness.environments.protocol import PRIMARY, CanPause, ServesApplications
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.frames import Frame
 from harness.running.assembly import assemble
 from harness.spec import Spec
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from harness.clients import Credentials, RedisConnection
+from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
-from harness.targets import TargetOptions
+from harness.redis.client import Credentials, RedisConnection
 from targets.control import ControlPath
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis

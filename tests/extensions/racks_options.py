@@ -1,6 +1,6 @@
 """The options of `racks`, for the entry point in `harness.options`."""
 
-from harness.options import Option
+from harness.inputs.env_options import Option
 
 OPTIONS = [
     Option(name="racks", help="Racks: their names, one a node.", kind="names", node="rack",

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Iterator, Mapping, Sequence
 from typing import Any
 
 import harness
-from harness.binaries import find_server
 from harness.generators import Repeat, mix
 from harness.host import Host
+from harness.redis.binaries import find_server
 from targets.engine.protocol import Context, Engine, Outcome
 from targets.engine.resp import OK, Command, Error, Simple, pack
 from targets.engine.table import NO_KEYS, ONE, CommandSpec, Table

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.checkers import subject
-from harness.checkers.files import Reading, check_file
+from harness.checkers.history_files import loading
+from harness.checkers.history_files.check import Reading, check_file
 from harness.formats import columns_file
 from harness.formats.layout import Layout
 from harness.history import History, HistoryWriter, Op
@@ -19,7 +19,7 @@ HOW = Reading(model="cas-register", independent=False)
 
 @pytest.fixture(autouse=True)
 def _always_kept(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(subject, "KEPT_FROM", 1)
+    monkeypatch.setattr(loading, "KEPT_FROM", 1)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
 
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.checkers.files import Reading, check_file
+from harness.checkers.history_files.check import Reading, check_file
 from harness.cli import run_command
 from harness.history import HistoryWriter, Op
 from tests.support.exploration import amount

@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from harness.checkers.files import Reading, check_file
+from harness.checkers.history_files.check import Reading, check_file
 from harness.errors import UsageError
 from harness.formats import edn
 from harness.formats.layout import FieldOptions

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from harness.checkers.files import Reading, Subject
+from harness.checkers.history_files.check import Reading, Subject
 from harness.cli import run_command
 from harness.formats.jepsen import read_json
 from tests.support.exploration import seeds

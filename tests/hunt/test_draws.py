@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from harness.db import hunting_of
 from harness.errors import UsageError
 from harness.hunt.draws import Draws
 from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.assembly import assemble
 from harness.spec import APPLICATION, Spec
-from harness.targets import hunting_of
 
 MANY = 400
 FIRST = 110  # draws, among which are all that a hunt begins with

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import EnvironmentFailed
 from harness.hunt.one import run_one
 from harness.spec import Spec
@@ -28,6 +28,6 @@ def test_a_run_that_fails_is_an_outcome(tmp_path: Path, monkeypatch: pytest.Monk
     def fails(*given: object, **named: object) -> None:
         raise EnvironmentFailed("n1 has ended")
 
-    monkeypatch.setattr(campaign, "execute", fails)
+    monkeypatch.setattr(pipeline, "execute", fails)
     outcome = run_one(Spec(target="redis"), tmp_path / "run")
     assert (outcome.verdict, outcome.error) == ("unknown", "n1 has ended")

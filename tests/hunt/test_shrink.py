@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness import campaign
+from harness import pipeline
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.hunt.shrink import without
@@ -175,7 +175,7 @@ def test_a_run_becomes_smaller_and_shows_the_same(
         options={"lease-ms": "500", "backoff-ms": "800"},
     )  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
-    before = campaign.run(spec, run)
+    before = pipeline.run(spec, run)
     assert before.claims["set"].valid is False
     assert run_command(["shrink", str(run.path), "--results", str(tmp_path)]) == 0
     out = capsys.readouterr().out
@@ -212,7 +212,7 @@ def test_a_valid_run_has_nothing_to_shrink(
 ) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=1)
     run = plan_run(tmp_path, spec.directory_name)
-    campaign.run(spec, run)
+    pipeline.run(spec, run)
     assert run_command(["shrink", str(run.path)]) == 254
     assert "no check failed in this run" in capsys.readouterr().err
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.history.record import Results
 from harness.judging.headline import LONGEST
 from harness.report.scope import lines
@@ -19,8 +19,8 @@ def failed_over(folder: Path, **options) -> Results:
                 rate=200, seed=1, **options)  # fmt: skip
     faults = (PlannedFault(at_s=0.3, fault="partition-primary", arguments={}, until_s=1.2),
               PlannedFault(at_s=0.8, fault="failover", arguments={}, until_s=1.0))  # fmt: skip
-    campaign.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
-    return campaign.judge(Run(folder / "run")).results
+    pipeline.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
+    return pipeline.judge(Run(folder / "run")).results
 
 
 @pytest.fixture(scope="module")

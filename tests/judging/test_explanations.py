@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from harness.checkers.claims.counter import CounterAccounting
-from harness.checkers.claims.findings import Findings
-from harness.checkers.claims.ttl import TimesToLive
-from harness.checkers.claims.wait import KeptByReplicas
+from harness.checkers.datatypes.counter import CounterAccounting
+from harness.checkers.datatypes.ttl import TimesToLive
+from harness.checkers.durability.wait import KeptByReplicas
+from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Isolation
 from harness.checkers.linearizability.actions import action_text
 from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable

@@ -8,19 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers.accesses import accesses
-from harness.checkers.claims import (
-    aborts,
-    counter,
-    deliveries,
-    kept,
-    lock,
-    log_audit,
-    messages,
-    served,
-)
-from harness.checkers.claims.copies import SameCopies
-from harness.checkers.claims.findings import Findings
+from harness.checkers.datatypes import aborts, blocking_order, counter, lock, pending_elements
+from harness.checkers.durability import log_audit
+from harness.checkers.findings import Findings
 from harness.checkers.linearizability.checker import Linearizable
+from harness.checkers.replication.divergence import SameCopies
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.history.events import Compared, Difference, FaultBegan, Primaries
@@ -30,6 +22,8 @@ from harness.judging.extent import UNCOUNTED, extent
 from harness.judging.loss_window import loss_window, of_value
 from harness.judging.moment import moment
 from harness.models.register import CasRegister
+from harness.redis.checkers import pubsub as messages
+from harness.redis.checkers import stream_deliveries
 from harness.registry import load
 from harness.report.explained import Explaining, explained
 from harness.violations import ViolationType
@@ -79,9 +73,10 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
 @pytest.mark.parametrize(
     ("type", "rows", "fields", "told"),
     [
-        (served.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], {"value": 1},
+        (blocking_order.TURN, [row("pop", 2, 1, 9), row("pop", 1, 2, 7), *PUSHES], {"value": 1},
          "A blocked client served out of order on key 0: n1 delivered 1 to one client"),
-        (served.VAIN, [row("pop", None, 1, 9), PUSHES[0]], {"first": 1, "wrong": 0, "value": 1},
+        (blocking_order.VAIN, [row("pop", None, 1, 9), PUSHES[0]],
+         {"first": 1, "wrong": 0, "value": 1},
          "A missed wakeup on key 0: a blocking pop at n1 timed out, although element 1 arrived"),
         (messages.MISSED, [LISTENS, PUBLISHES], {**HEARD, "window": None},
          "did not receive message 7"),
@@ -96,10 +91,10 @@ ALONE = {"wrong": 0, "did": "wrote 1"}
          "A failed write that took effect on key 0"),
         (lock.TWICE, [row("acquire", [1, 3], 1, 2), row("acquire", [2, 3], 30, 31, "n2")], {},
          "after n2 was promoted: n1 had granted token 3, and n2 granted it again"),
-        (kept.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
+        (pending_elements.MISSING, [row("pop", 4, 1, 2), row("kept", [], 30, 31, "n2")],
          {"value": 4, "holder": "consumer c"},
          "A lost element of key 0 after n2 was promoted: n1 delivered 4 to a client"),
-        (deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], {},
+        (stream_deliveries.AGAIN, [row("ack", 1, 1, 2), row("look", 1, 30, 31, "n2")], {},
          "After n2 was promoted, on key 0, an acknowledged stream entry is pending again"),
     ],
 )  # fmt: skip
@@ -114,7 +109,7 @@ def test_a_type_has_a_headline_and_its_wrong_reply_is_red(type, rows, fields, to
 def test_the_first_primary_was_not_promoted() -> None:
     rows = [row("ack", 1, 1, 2, "n3"), row("look", 1, 30, 31, "n2")]
     recorded = history(rows, (40, Primaries(changes=[(0, "s1", "n1")])))
-    assert "promoted" not in (found("c", deliveries.AGAIN, recorded).headline or "promoted")
+    assert "promoted" not in (found("c", stream_deliveries.AGAIN, recorded).headline or "promoted")
 
 
 def test_a_low_sum_names_the_promotion_since_another_node_counted() -> None:
@@ -154,7 +149,9 @@ def test_a_register_was_lost_when_a_client_first_read_nothing() -> None:
 
 def test_a_promotion_is_drawn_between_operations_that_overlap() -> None:
     recorded = history([row("ack", 1, 10, 50), row("look", 1, 30, 31, "n2")], PROMOTED)
-    (mark,) = explained(found("c", deliveries.AGAIN, recorded), recorded)[0].explained[0].marks
+    (mark,) = (
+        explained(found("c", stream_deliveries.AGAIN, recorded), recorded)[0].explained[0].marks
+    )
     assert mark.label == "n2 became the primary"
 
 

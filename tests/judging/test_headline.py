@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.claims.wait import KeptByReplicas
+from harness.checkers.durability.wait import KeptByReplicas
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, Primaries, operations

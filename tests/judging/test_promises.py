@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from harness import campaign
-from harness.checkers.claims.promises import applicable
+from harness import pipeline
+from harness.checkers.guarantees import applicable
 from harness.history.events import FaultBegan, NodeRole, ProcessEnded, RolesSeen, What
 from harness.history.record import Asked, Plan, PlannedFault, Promise
 from harness.nemesis import catalogue
@@ -28,8 +28,8 @@ def lost_by_power(folder: Path, other: str, at_s: float = 0.5):
                 nodes=1, options={"appendonly": "yes", "appendfsync": "no"})  # fmt: skip
     faults = (PlannedFault(at_s=at_s, fault=other, arguments={}, until_s=at_s + 0.5),
               PlannedFault(at_s=2, fault="power", arguments={}, until_s=2.5))  # fmt: skip
-    campaign.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
-    return campaign.judge(Run(folder / "run")).results
+    pipeline.execute(spec, Run(folder / "run"), plan=Plan(faults=faults))
+    return pipeline.judge(Run(folder / "run")).results
 
 
 def test_a_loss_is_judged_and_the_promise_is_told(tmp_path: Path) -> None:
@@ -51,7 +51,7 @@ def test_without_a_promise_it_is_measured_and_the_run_is_unknown(tmp_path, monke
     )
     assert (results.claims["set"].valid, results.claims["set"].judged) == (False, False)
     monkeypatch.undo()
-    assert campaign.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"
+    assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "it is recorded"
 
 
 def test_what_was_wrong_before_is_judged(tmp_path: Path, monkeypatch) -> None:
@@ -76,8 +76,8 @@ def test_what_a_wrong_clock_costs_is_measured(tmp_path: Path, workload: str) -> 
     spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=5)
     jump = {"victim": "primary", "ms": 1500}
     faults = (PlannedFault(at_s=2, fault="clock-jump", arguments=jump, until_s=3),)
-    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
-    results = campaign.judge(Run(tmp_path / "run")).results
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
+    results = pipeline.judge(Run(tmp_path / "run")).results
     assert results.valid is True, results.why
     assert (results.claims["true-time"].valid, results.claims["true-time"].judged) == (False, False)
 
@@ -87,8 +87,8 @@ def test_everysec_keeps_its_bound_however_long_the_power_is_off(tmp_path: Path) 
                 nodes=1, options={"appendonly": "yes"}, max_loss_s=1.2, seed=2)  # fmt: skip
     times = ((1.9, 5), (5.6, 9), (11.8, 14))
     faults = tuple(PlannedFault(at_s=a, fault="power", arguments={}, until_s=b) for a, b in times)
-    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
-    loss = campaign.judge(Run(tmp_path / "run")).results.claims["loss"]
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
+    loss = pipeline.judge(Run(tmp_path / "run")).results.claims["loss"]
     assert loss.valid is True, loss.why
     assert len(loss.evidence["losses"]) == 3
 
@@ -151,8 +151,8 @@ def test_a_flush_by_the_user_is_explained_by_neither_clocks_nor_persistence(tmp_
         fault_commands={"mine": f"begin={sys.executable} {flush};heal=true;probe=false"},
     )  # fmt: skip
     plan = Plan(faults=(PlannedFault(at_s=0.5, fault="mine", arguments={}, until_s=0.8),))
-    campaign.execute(spec, Run(tmp_path / "run"), plan=plan)
-    results = campaign.judge(Run(tmp_path / "run")).results
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=plan)
+    results = pipeline.judge(Run(tmp_path / "run")).results
     assert (results.valid, results.by_settings) == (False, False)
     assert results.claims["loss"].why.endswith("n1 lost them without a known restart")
     assert not [each for each in results.warnings if "promised" in each or "persistence" in each]

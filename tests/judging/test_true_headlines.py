@@ -14,8 +14,8 @@ from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.headline import LONGEST, with_headlines
 from harness.running.resolving import make_workload, promises_of
-from tests.checkers.claims.recorded.lies import KINDS, OF_WORKLOADS, told
-from tests.checkers.claims.recorded.test_recorded_lies import UNJUDGED, WORKLOADS, recorded_run
+from tests.checkers.recorded.lies import KINDS, OF_WORKLOADS, told
+from tests.checkers.recorded.test_recorded_lies import UNJUDGED, WORKLOADS, recorded_run
 from tests.judging.statements import false_statements
 from tests.judging.test_headline import with_events
 from tests.support.brute_force import random_history

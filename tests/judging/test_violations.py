@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.checkers.claims.set import SetAccounting
+from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import Verdict
 from harness.history.record import Results

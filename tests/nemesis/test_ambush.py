@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.errors import UsageError
 from harness.history.sentences import did, measured
 from harness.judging.causes import cause
@@ -20,7 +20,7 @@ MS = 10**6
 HANDS_OVER = "a primary handed over"
 
 
-def run(folder: Path, seed: int, **ambush: Any) -> tuple[campaign.Judged, Any]:
+def run(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.Judged, Any]:
     """Run an ambush that begins just before a hand-over; return its end, too."""
     plan = folder / f"plan{seed}.json"
     plan.write_bytes(msgspec.json.encode([
@@ -30,8 +30,8 @@ def run(folder: Path, seed: int, **ambush: Any) -> tuple[campaign.Judged, Any]:
     spec = Spec(target="memorydb", environment="simulated", workload="counter", time_limit_s=1.5,
                 rate=100, seed=1, plan=str(plan), options={"snapshots": "0"})  # fmt: skip
     made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    judged = campaign.judge(made)
+    pipeline.execute(spec, made)
+    judged = pipeline.judge(made)
     (ended,) = (e for b, e in judged.recorded.events.faults() if b.what.fault == "ambush")
     return judged, ended.what
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.campaign import Judged
+from harness import pipeline
 from harness.environments.processes import Processes
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.damage import PLACES
+from harness.pipeline import Judged
 from harness.results import Run
 from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
@@ -160,8 +160,8 @@ def test_damage_of_a_trimmed_segment_is_no_violation(tmp_path, monkeypatch):
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=6, rate=100, seed=1,
                 options={"snapshots": "60"})  # fmt: skip
     late = PlannedFault(at_s=4, fault="damage", arguments={"number": 1, "place": 5}, until_s=5)
-    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
-    judged = campaign.judge(Run(tmp_path / "run"))
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(late,)))
+    judged = pipeline.judge(Run(tmp_path / "run"))
     assert judged.results.claims["damage"].valid is True
     ((_, healed),) = judged.recorded.events.faults()
     assert not healed.what.effective
@@ -172,8 +172,8 @@ def test_damage_of_the_last_records_is_noticed(tmp_path: Path, place: int) -> No
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, keys=0)
     arguments = {"number": 1, "place": place, "last": True}
     flip = PlannedFault(at_s=1, fault="damage", arguments=arguments, until_s=2)
-    campaign.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
-    judged = campaign.judge(Run(tmp_path / "run"))
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=(flip,)))
+    judged = pipeline.judge(Run(tmp_path / "run"))
     assert judged.results.valid is True, judged.results.why
     ((_, healed),) = judged.recorded.events.faults()
     assert healed.what.effective
@@ -214,8 +214,8 @@ def planned(folder: Path, *faults: tuple[float, str, dict, float], rate: float =
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=6,
                 nodes=1, seed=1, rate=rate)  # fmt: skip
     plan = [PlannedFault(at_s=a, fault=f, arguments=its, until_s=b) for a, f, its, b in faults]
-    campaign.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
-    return campaign.judge(Run(folder))
+    pipeline.execute(spec, Run(folder), plan=Plan(faults=tuple(plan)))
+    return pipeline.judge(Run(folder))
 
 
 def test_a_throttle_outlasts_a_delay_of_the_same_links(tmp_path: Path) -> None:

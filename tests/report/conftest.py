@@ -12,13 +12,13 @@ import pytest
 import uvicorn
 from selenium.webdriver import Chrome
 
-from harness.bench.page import render
 from harness.cli import run_command
+from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
 from harness.serve.app import application
-from tests.bench.test_bench import results as benchmarks
 from tests.hunt.test_page import write_hunt
+from tests.redis.bench.test_bench import results as benchmarks
 from tests.support.browsing import Page
 
 RUNS = {"register": 1, "rw-register": 1, "set": 0}  # workloads, and whether faults make them fail

@@ -11,7 +11,7 @@ import pytest
 from selenium.webdriver import ActionChains
 from selenium.webdriver.common.by import By
 
-from harness.checkers.claims.availability import Availability
+from harness.checkers.health.availability import Availability
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.events import NodeRole, Primaries, RolesSeen, operations

@@ -9,13 +9,13 @@ from urllib.parse import quote
 import pytest
 from hypothesis import Phase, given, settings
 
-from harness.bench.page import render
 from harness.cli import run_command
 from harness.printing import as_shown
+from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
-from tests.bench.test_bench import results as benchmarks
 from tests.hunt.test_page import write_hunt
+from tests.redis.bench.test_bench import results as benchmarks
 from tests.report.conftest import serving
 from tests.support import hostile
 from tests.support.browsing import Page

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
-from harness.application.checking.loss_summary import Alike, Term
-from harness.checkers.claims.sessions import Place
 from harness.checkers.linearizability.checker import check
+from harness.checkers.replication.sessions import Place
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.models.register import Register
+from harness.redis.application.checking.loss_summary import Alike, Term
 from harness.report.advice import advice
 from harness.report.data import document
 from harness.report.ladder import ladder

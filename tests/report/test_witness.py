@@ -15,7 +15,7 @@ from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import WebDriverWait
 
-from harness.checkers.claims.findings import TOLD_MAX, Findings
+from harness.checkers.findings import TOLD_MAX, Findings
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.place import DECLARED
+from harness.inputs.placement import DECLARED
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from harness.cli.commands import COMMANDS, cli
-from harness.clients import DEFINITE_CODES
+from harness.redis.client import DEFINITE_CODES
 from harness.registry import load, names
 from targets.memorydb_py.node.commands.information import VERSION
 from tests.conftest import files_of, require

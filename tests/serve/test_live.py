@@ -14,7 +14,7 @@ from selenium.webdriver import Chrome
 from selenium.webdriver.support.ui import WebDriverWait
 from starlette.testclient import TestClient
 
-from harness import campaign
+from harness import pipeline
 from harness.results import Run
 from harness.serve.app import application
 from harness.spec import Spec
@@ -30,7 +30,7 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Run:
     run = Run(tmp_path_factory.mktemp("whole") / "test" / "run")
     spec = Spec(target="redis-model", environment="simulated", workload="register", seed=1,
                 nemesis="partition,failover", time_limit_s=8, rate=200)  # fmt: skip
-    campaign.run(spec, run)
+    pipeline.run(spec, run)
     return run
 
 

@@ -16,7 +16,7 @@ import pytest
 from redis.asyncio import Redis
 
 from harness.host import Disk
-from targets.engine.rdb_file import Loader
+from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py.log.earlier import take_over
 from targets.memorydb_py.log.share import Share
 from targets.memorydb_py.log.store import Meta, Store

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from targets.engine.rdb_file import Loader, assemble
+from targets.engine.serialization.rdb_file import Loader, assemble
 from tests.stored.reference_data import Cluster, unpacked
 
 pytestmark = pytest.mark.real

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.checkers.verdict import worst
 from harness.cli import run_command
 from harness.history.events import FaultBegan
@@ -85,14 +85,14 @@ def check_again(run: Run, mended: Mapping[str, tuple[bool, str]] | None = None) 
     unless a checker was mended. Return the results."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (mended or {}).items()}
     fields = set(keys("", json.loads(run.results.read_text())["claims"]))
-    judged = campaign.judge_again(run)
+    judged = pipeline.judge_again(run)
     claims = msgspec.to_builtins(judged.results.claims)
     if json.loads(run.test.read_text()).get("format"):  # for d120ed1 see [gone] in surface.txt
         assert fields - set(keys("", claims)) == set(), "released fields of the evidence"
     now = {name: claim.valid for name, claim in judged.results.claims.items()}
     assert now.items() >= (judged_claims(before) | changed).items()
     assert judged.results.valid == worst([before.valid, *changed.values()]), judged.results.why
-    campaign.report(judged)
+    pipeline.report(judged)
     assert f"{judged.record.spec.target} {judged.record.spec.workload}" in run.report.read_text()
     return judged.results
 
@@ -123,12 +123,12 @@ def test_a_run_that_was_killed_at_any_moment_is_judged(samples: Path, tmp_path: 
     rng = random.Random(SEED or 1)
     for name in rng.sample(SAMPLES, amount(6, len(SAMPLES))):
         run = Run(shutil.copytree(samples / name, tmp_path / name))
-        whole = campaign.judge_again(run).results
+        whole = pipeline.judge_again(run).results
         written = run.history.read_bytes()
         notes = written.index(b'"f":"end"')  # what is written last is what is there only in parts
         for end in (rng.randrange(len(written)), rng.randrange(notes * 9 // 10, notes)):
             run.history.write_bytes(written[:end])
-            valid = campaign.judge_again(run).results.valid
+            valid = pipeline.judge_again(run).results.valid
             assert valid == UNKNOWN or (valid is whole.valid is False), (name, end)
 
 
@@ -174,7 +174,7 @@ def test_a_history_alone_is_read_as_well(samples: Path, tmp_path: Path) -> None:
     moved = tmp_path / "old.jsonl"
     shutil.copy(ours.history, moved)
     assert read_history(moved) == read_history(ours.history)
-    began = campaign.judge_again(ours).recorded.events.of(FaultBegan)
+    began = pipeline.judge_again(ours).recorded.events.of(FaultBegan)
     assert began
     assert all(event.what.did for event in began if event.happened)
 
@@ -225,7 +225,7 @@ def test_what_was_recorded_counts_not_what_classes_say_today(
     before, record = run.read_results(), run.read_record()
     spec = msgspec.structs.replace(record.spec, target="no:Such")
     monkeypatch.setattr(Run, "read_record", lambda _: msgspec.structs.replace(record, spec=spec))
-    now = judged_claims(campaign.judge_again(run).results)
+    now = judged_claims(pipeline.judge_again(run).results)
     assert now.items() >= judged_claims(before).items()
     assert "log-audit" in now
 
@@ -244,7 +244,7 @@ def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
 def test_a_run_records_the_shards_that_it_found(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", options={"shards": "2"}, nodes=4,
                 time_limit_s=1.0, rate=20)  # fmt: skip
-    campaign.execute(spec, Run(tmp_path / "run"))
+    pipeline.execute(spec, Run(tmp_path / "run"))
     found = Run(tmp_path / "run").read_record().found
     assert [(shard.name, shard.nodes) for shard in found.shards] == [
         ("s1", ["n1", "n3"]), ("s2", ["n2", "n4"]),

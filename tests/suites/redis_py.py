@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from xml.etree import ElementTree
 
-from harness.binaries import find_server
+from harness.redis.binaries import find_server
 from tests.suites.servers import cluster_of_one, reference
 
 NAMES = ("commands", "encoding", "function", "lock", "monitor", "pipeline", "pubsub", "scripting")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import redis
 
-from harness.bench import servers
+from harness.redis.bench import servers
 
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # a suite waits for each of its writes
 

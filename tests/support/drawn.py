@@ -14,12 +14,12 @@ from harness.generators import Context
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.models.base import INCONSISTENT
+from harness.redis.workloads.commands import CommandsWorkload
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.commands import CommandsWorkload
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
-from targets.engine.model import CommandModel
-from targets.engine.model_base import AnyOf, any_of
+from targets.engine.models.base import AnyOf, any_of
+from targets.engine.models.sequential import CommandModel
 from targets.engine.protocol import Context as EngineContext
 from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State

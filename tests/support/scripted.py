@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from harness import campaign
+from harness import pipeline
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.results import plan_run
 from harness.spec import Spec
@@ -37,11 +37,11 @@ def simulate(
     operations: Sequence[PlannedOperation] | None = None,
     target: str = "memorydb",
     **options: Any,
-) -> campaign.Judged:
+) -> pipeline.Judged:
     """Run a plan in the simulator and check its history. Without `operations`, the workload
     generates them. `options` are fields of `Spec`."""
     spec = Spec(target=target, environment="simulated", **options)
     run = plan_run(folder, spec.directory_name)
     plan = Plan(faults=faults, operations=None if operations is None else tuple(operations))
-    campaign.execute(spec, run, plan=plan)
-    return campaign.judge(run)
+    pipeline.execute(spec, run, plan=plan)
+    return pipeline.judge(run)

@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.frozen import copied
-from targets.engine.model_recorded import RecordedCommands
+from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.resp import to_resp2
 from targets.engine.state import State

@@ -36,7 +36,7 @@ def main() -> None:
     import msgspec
     import redis.utils
 
-    from harness.campaign import execute
+    from harness.pipeline import execute
     from harness.results import Run
     from harness.spec import Spec
 

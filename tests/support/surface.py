@@ -56,7 +56,7 @@ TYPED_JSON = {
     "matrix.json": "harness.cli.matrix_state.Progress",
     "failed.json": "harness.results.listing.Entry",
     "selftest.jsonl": "harness.hunt.selftest.Hunt",
-    "bench.json": "harness.bench.measure.Results",
+    "bench.json": "harness.redis.bench.measure.Results",
     "up --json": "harness.testing.attended.Described",
     "fault --json": "harness.testing.attended.Begun",
     "heal --json": "harness.testing.attended.Healed",
@@ -121,7 +121,7 @@ def documents(root: Path) -> Iterator[str]:
 
 
 def mentioned(root: Path) -> Iterator[str]:
-    """Yield the names that the text of the documents has in full, as `harness.targets.Hunting`."""
+    """Yield the names that the text of the documents has in full, as `harness.db.Hunting`."""
     for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
         for name in re.findall(r"`((?:harness|targets)[\w.]*[.:][A-Z]\w*)", path.read_text()):
             with contextlib.suppress(ImportError, AttributeError):  # the name of a file

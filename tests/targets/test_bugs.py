@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaign import Judged
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
 from harness.hunt.draws import Draws
 from harness.hunt.selftest import Task, hunt
+from harness.pipeline import Judged
 from harness.spec import Spec
 from targets.bugs import Bug, Logged, Planted, plant
 from targets.memorydb_py.bugs import BUGS as OF_MEMORYDB

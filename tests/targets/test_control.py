@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from harness.clients import Credentials
 from harness.errors import EnvironmentFailed
 from harness.host import Address
+from harness.redis.client import Credentials
 from targets.control import ControlPath
 from targets.engine.resp import RequestParser, encode
 

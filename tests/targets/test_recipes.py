@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness import campaign
+from harness import pipeline
 from harness.history.operations import Pair
 from harness.results import plan_run
 from harness.spec import Spec
@@ -16,8 +16,8 @@ def pairs(folder: Path, workload: str, nemesis: str, **given) -> list[Pair]:
     spec = Spec(target="memorydb", environment="simulated", workload=workload, nemesis=nemesis,
                 rate=200, time_limit_s=3, interval_s=0.7, seed=1, **given)  # fmt: skip
     made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    return [p for p in campaign.judge(made).recorded.pairs if isinstance(p.invoke.process, int)]
+    pipeline.execute(spec, made)
+    return [p for p in pipeline.judge(made).recorded.pairs if isinstance(p.invoke.process, int)]
 
 
 def test_a_new_primary_soon_gets_a_write_that_readers_then_look_at(tmp_path: Path) -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from harness.workloads.command_watching import WATCH, send_watched
-from targets.engine.model import CommandModel
+from harness.redis.workloads.command_watch import WATCH, send_watched
+from targets.engine.models.sequential import CommandModel
 from tests.support.drawn import Executed
 
 

@@ -12,15 +12,15 @@ import pytest
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.claims.commands import LinearizableCommands, effects_of, error_in
 from harness.errors import UsageError
 from harness.generators import Context, Generator
 from harness.history import History, Op
 from harness.history.recorded import Recorded
+from harness.redis.checkers.commands import LinearizableCommands, effects_of, error_in
+from harness.redis.workloads.command_generator import WHOLE
+from harness.redis.workloads.commands import CommandsWorkload, kind_of
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.command_drawing import WHOLE
-from harness.workloads.commands import CommandsWorkload, kind_of
-from targets.engine.model import CommandModel
+from targets.engine.models.sequential import CommandModel
 from targets.engine.resp import Command
 from tests.simulation.worlds import world
 from tests.support.drawn import Executed, operations, unexplained

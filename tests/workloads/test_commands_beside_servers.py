@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.clients import RedisConnection, error_code
 from harness.inputs.credentials import Credentials
-from targets.engine.model import CommandModel
+from harness.redis.client import RedisConnection, error_code
+from targets.engine.models.sequential import CommandModel
 from tests.support.drawn import operations, unexplained
 from tests.support.exploration import amount, seeds
 from tests.support.live import redis_server

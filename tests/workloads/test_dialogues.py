@@ -12,19 +12,19 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from harness import campaign
-from harness.checkers.claims.dialogues import WRONG
-from harness.checkers.claims.durable import EARLY
+from harness import pipeline
+from harness.checkers.durability.commit_time import EARLY
 from harness.errors import UsageError
 from harness.history.dialogues import ANSWER, MOVE, PAUSE, Step
 from harness.history.events import FaultEnded
 from harness.history.record import Results
 from harness.points import telling
+from harness.redis.checkers.dialogues import WRONG
+from harness.redis.workloads.command_server import _ahead_ms
+from harness.redis.workloads.dialogue_player import Player
+from harness.redis.workloads.dialogues import LOOPING, Dialogues
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.workloads.command_server import _ahead_ms
-from harness.workloads.dialogue_playing import Player
-from harness.workloads.dialogues import LOOPING, Dialogues
 from tests.simulation.worlds import world
 from tests.support.exploration import seeds
 from tests.support.scripted import AZS, fault, operation, partition, simulate
@@ -36,8 +36,8 @@ SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3
 def run(folder: Path, **given) -> Results:
     spec = Spec(workload="dialogues", concurrency=30, **given)
     made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made)
-    return campaign.judge(made).results
+    pipeline.execute(spec, made)
+    return pipeline.judge(made).results
 
 
 KEY = "{d}a"
@@ -77,7 +77,7 @@ def test_generated_dialogues_find_a_bug(
 ) -> None:
     # A script with a loop gets the primary a long lease. If it is partitioned then, the shard has
     # no primary for ten seconds, and the remaining faults are skipped.
-    monkeypatch.setattr("harness.workloads.dialogues.LOOPING", range(0))
+    monkeypatch.setattr("harness.redis.workloads.dialogues.LOOPING", range(0))
     kind, planned, _ = BUGS[bug]
     faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
     done = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,

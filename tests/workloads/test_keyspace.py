@@ -7,10 +7,10 @@ import asyncio
 import pytest
 import redis.exceptions as rx
 
-from harness.clients import Credentials, RedisConnection, outcome_of
 from harness.history.operations import Op
+from harness.redis.client import Credentials, RedisConnection, outcome_of
+from harness.redis.workloads.keyspace import Keyspace
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.keyspace import Keyspace
 
 
 @pytest.mark.parametrize("f", ["read", "size", "any"])

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import redis.exceptions as rx
 
-from harness.checkers.claims.messages import Heard
-from harness.workloads.listening import GOODBYE, Listener
+from harness.redis.checkers.pubsub import Heard
+from harness.redis.workloads.subscriber import GOODBYE, Listener
 
 SHARDED = "SSUBSCRIBE a"
 MOVED = rx.MovedError("1 a:1")
@@ -45,7 +45,7 @@ class Node:
 
 
 def listen(node: Any, monkeypatch: pytest.MonkeyPatch) -> dict[str, Heard]:
-    monkeypatch.setattr("harness.workloads.listening.SLACK_S", 30)
+    monkeypatch.setattr("harness.redis.workloads.subscriber.SLACK_S", 30)
 
     async def listened() -> dict[str, Heard]:
         listener = Listener(node, "k", ["SUBSCRIBE", "SSUBSCRIBE"], lambda _, text: int(text))

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.claims import messages as claim
 from harness.history.record import PlannedOperation, Results
+from harness.redis.checkers import pubsub as claim
 from targets.memorydb_py.node.channels import Channels
 from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds

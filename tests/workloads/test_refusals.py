@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 import redis.exceptions as rx
 
-from harness.clients import RedisConnection, outcome_of
 from harness.history.operations import Op
 from harness.inputs.credentials import Credentials
+from harness.redis.client import RedisConnection, outcome_of
+from harness.redis.workloads.pubsub import MessagesOfChannels
+from harness.redis.workloads.stream import Stream
+from harness.redis.workloads.ttl import Ttl
+from harness.redis.workloads.wait import Wait
+from harness.redis.workloads.write_variants import BEFORE_NOTHING, EXEC, FAILING_SCRIPT
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.messages import MessagesOfChannels
 from harness.workloads.queue import Queue
-from harness.workloads.stream import Stream
-from harness.workloads.ttl import Ttl
-from harness.workloads.wait import Wait
-from harness.workloads.write_ways import BEFORE_NOTHING, EXEC, FAILING_SCRIPT
 
 OPTIONS = WorkloadOptions(nodes=("n1", "n2"), concurrency=2, owned=True)
 REFUSED = rx.NoPermissionError("this user has no permissions")

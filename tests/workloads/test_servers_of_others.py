@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import Spec, campaign
+from harness import Spec, pipeline
 from harness.results import Run
 from tests.conftest import server
 from tests.support.external_servers import Servers, addresses, ask
@@ -28,10 +28,10 @@ def port(tmp_path: Path) -> Iterator[int]:
         servers.close()
 
 
-def run(folder: Path, port: int, workload: str) -> campaign.Results:
+def run(folder: Path, port: int, workload: str) -> pipeline.Results:
     spec = Spec(environment="external", addresses=addresses([port]), nodes=1, workload=workload,
                 seed=1, rate=200, time_limit_s=1)  # fmt: skip
-    return campaign.run(spec, Run(folder / "run"))
+    return pipeline.run(spec, Run(folder / "run"))
 
 
 @pytest.mark.parametrize("workload", ["queue", "stream", "rw-register", "messages", "ttl"])

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from harness.clients import WrongReply
 from harness.generators import Context
 from harness.history.record import Results
+from harness.redis.bindings.transaction_pipelines import in_pipeline
+from harness.redis.bindings.transaction_watch import DISCARDED
+from harness.redis.bindings.transaction_writes import APART, RENAME
+from harness.redis.client import WrongReply
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.rw_register import RwRegister
-from harness.workloads.transaction_pipelines import in_pipeline
-from harness.workloads.transaction_watching import DISCARDED
-from harness.workloads.transaction_writes import APART, RENAME
 from harness.workloads.transactions import SLOW_ONE_IN, WITH_ERROR
 from targets.engine.protocol import Outcome
 from targets.engine.resp import Error

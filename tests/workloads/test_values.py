@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.clients import WrongReply
+from harness.redis.client import WrongReply
 from harness.workloads.values import BLOCK, PERIOD, Values
 from tests.support.exploration import amount, seeds
 

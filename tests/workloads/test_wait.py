@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
-from harness.clients import WrongReply
+from harness import pipeline
+from harness.pipeline import execute
+from harness.redis.client import WrongReply
+from harness.redis.workloads.wait import _check_positions
+from harness.redis.workloads.write_variants import EXEC, WOKEN
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.workloads.sessions import MOVED
-from harness.workloads.wait import _check_positions
-from harness.workloads.write_ways import EXEC, WOKEN
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds
@@ -28,7 +28,7 @@ def test_writes_that_all_replicas_of_a_shard_have_are_judged(tmp_path: Path, wor
                 time_limit_s=2.5, options={"shards": "2"})  # fmt: skip
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
-    claims = campaign.judge(run).results.claims
+    claims = pipeline.judge(run).results.claims
     assert claims["waited"].valid is True
     assert claims["waited"].evidence["writes"] > 20
     assert "info" not in claims["coverage"].evidence["operations"].get("write", {})

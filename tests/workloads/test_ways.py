@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaign import execute
 from harness.history.files import read_history
 from harness.history.recorded import Recorded
+from harness.pipeline import execute
 from harness.registry import load
 from harness.results import plan_run
 from harness.spec import Spec

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any, Final
 
 from harness.checkers.accesses import READS
-from harness.checkers.claims.findings import keys_of
+from harness.checkers.findings import keys_of
 from harness.checkers.linearizability.actions import (
     action_text,
     clause,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.options import Option
+from harness.inputs.env_options import Option
 
 # Containers that run already are an environment of their own.
 ATTACHED = {"": "docker-attached", "docker": "docker-attached"}

@@ -12,7 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.binaries import find_server
 from harness.environments import tcp
 from harness.environments.cuts import Placed
 from harness.environments.docker import engine, image
@@ -40,6 +39,7 @@ from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.redis.binaries import find_server
 
 PORT = 6379
 TRIES = 5  # to get a network, which another run may take first

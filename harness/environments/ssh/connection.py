@@ -23,7 +23,7 @@ from harness.environments.shell import SCRIPT_S
 from harness.environments.ssh.configured import Login, configured
 from harness.environments.ssh.way import Way
 from harness.errors import EnvironmentFailed, UsageError
-from harness.place import Place
+from harness.inputs.placement import Place
 
 CONNECT_S = 8.0
 UPLOAD_S = 60.0  # without any progress

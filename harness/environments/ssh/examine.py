@@ -8,7 +8,7 @@ from harness.environments.ssh.configured import parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.environments.ssh.packages import VERSION
 from harness.errors import HarnessError
-from harness.place import Place
+from harness.inputs.placement import Place
 
 HOW = "run `harness doctor --hosts …` to check SSH hosts"
 _LOOK = (

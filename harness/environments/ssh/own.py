@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.binaries import find_server, version_in
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
@@ -25,6 +24,7 @@ from harness.environments.ssh.hosts import Hosts, together
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
+from harness.redis.binaries import find_server, version_in
 
 FIRST, EACH = 17_000, 100  # the ports of a process: one to listen on, the others to dial from
 LAST = 32_000  # below those from which the kernel dials

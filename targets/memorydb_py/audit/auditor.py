@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from harness.db import Digests, LogEntry
 from harness.errors import EnvironmentFailed, reason
-from harness.targets import Digests, LogEntry
 from targets.engine.protocol import Engine
-from targets.engine.rdb import Malformed
+from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.audit.collector import Collector
 from targets.memorydb_py.audit.differences import Differences, Held, held_in
 from targets.memorydb_py.audit.nodes import NodeData

@@ -8,9 +8,9 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed, Credentials, RedisConnection
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
+from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from targets.control import ControlPath
 from targets.engine.resp import Command
 from targets.memorydb_py.audit.differences import Held

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from targets.engine.keys import matches
+from targets.engine.datatypes.keys import matches
 from targets.engine.protocol import Message
 from targets.engine.resp import Error, Push
 from targets.memorydb_py.log.interface import Directory

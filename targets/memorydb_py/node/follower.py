@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine, Outcome, Restorable
-from targets.engine.rdb import Malformed
+from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
 from targets.memorydb_py.node.election import Election

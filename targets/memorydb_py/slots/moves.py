@@ -18,8 +18,8 @@ import msgspec
 
 from targets.engine.parsing import printable
 from targets.engine.protocol import Engine, Movable, PlainEngine
-from targets.engine.rdb import Malformed
-from targets.engine.rdb_file import assemble
+from targets.engine.serialization.rdb import Malformed
+from targets.engine.serialization.rdb_file import assemble
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py import entries
 from targets.memorydb_py.replay import Inapplicable, check

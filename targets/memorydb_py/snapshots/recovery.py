@@ -13,8 +13,8 @@ from typing import Protocol
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.rdb import Malformed
-from targets.engine.rdb_file import is_damaged
+from targets.engine.serialization.rdb import Malformed
+from targets.engine.serialization.rdb_file import is_damaged
 from targets.memorydb_py.snapshots.objects import ObjectStore
 from targets.memorydb_py.snapshots.snapshot import Newer, Snapshot, positions, read
 

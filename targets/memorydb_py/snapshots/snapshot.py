@@ -14,9 +14,9 @@ import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from targets.engine import rdb_file
 from targets.engine.protocol import Restorable
-from targets.engine.rdb import Malformed
+from targets.engine.serialization import rdb_file
+from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.slots.moves import OF_EVERY_SLOT
 

@@ -15,7 +15,7 @@ from typing import Protocol, runtime_checkable
 from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine, PlainEngine
-from targets.engine.rdb import Malformed
+from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
 from targets.memorydb_py.replay import Inapplicable, check, checksum

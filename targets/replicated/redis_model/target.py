@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Mapping, Sequence
 
+from harness.db import Hunting, TargetInfo, TargetOptions, Trial, Weakness
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.host import Host
 from harness.inputs.search_path import python_command
-from harness.suggestions import Suggestion
-from harness.targets import Hunting, TargetInfo, TargetOptions, Trial, Weakness
+from harness.inputs.suggestions import Suggestion
 from targets.bugs import Planted
 from targets.replicated.operator import SYNCED, OperatorFailover
 from targets.replicated.promises import promise_under

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.checkers import convergence, fitting
+from harness.checkers import convergence
 from harness.checkers.budget import Spent
-from harness.checkers.files import Reading
+from harness.checkers.history_files import model_matching
+from harness.checkers.history_files.check import Reading
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
@@ -152,16 +153,16 @@ def test_all_models(
 def test_a_lost_element_refutes_an_undecided_linearizable_set(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    check = fitting.check_model
+    check = model_matching.check_model
 
     def check_model(subject: object, model: str, meter: object) -> Verdict:
         if model == "set":
             raise Spent("time")
         return check(subject, model, meter)
 
-    monkeypatch.setattr(fitting, "check_model", check_model)
+    monkeypatch.setattr(model_matching, "check_model", check_model)
     path = Path(written(tmp_path, "add", [1]))
-    assert fitting.check_all(path, Reading(model="all")).verdict.valid is False
+    assert model_matching.check_all(path, Reading(model="all")).verdict.valid is False
 
 
 def test_a_table_with_keys_is_explained_and_drawn(

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.files import Reading, Subject, check_file
+from harness.checkers.history_files.check import Reading, Subject, check_file
 from harness.checkers.isolation import LEVELS, Isolation
 from harness.errors import UsageError
 from harness.history import History, Op, encode
@@ -109,7 +109,7 @@ def test_an_index_in_edn_may_stand_anywhere(tmp_path: Path, form: str) -> None:
 def test_a_check_of_a_file_does_not_load_what_runs_need() -> None:
     code = "import sys, harness.cli.check; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert not {"harness.campaign", "redis", "cryptography", "jinja2", "asyncio"} & {*loaded}
+    assert not {"harness.pipeline", "redis", "cryptography", "jinja2", "asyncio"} & {*loaded}
 
 
 def test_zero_is_initial_only_for_keys_to_which_nobody_writes_it(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from harness.checkers.witness import witnesses
 from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
-from targets.engine.model import CommandModel, _texts
+from targets.engine.models.sequential import CommandModel, _texts
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.resp import to_resp2

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.binaries import find_server
+from harness.redis.binaries import find_server
 from tests.conftest import require, server
 from tests.environments.conftest import harness
 from tests.environments.preload.conftest import Bench

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from harness.application.recording.resp import reply_of, shaped
 from harness.history.columns import freeze
-from targets.engine.model_recorded import RecordedCommands
+from harness.redis.application.recording.resp import reply_of, shaped
+from targets.engine.models.recorded import RecordedCommands
 from tests.support.live import Redis, redis_server
 
 pytestmark = [pytest.mark.real, pytest.mark.smoke]

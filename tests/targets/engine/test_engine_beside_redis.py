@@ -14,9 +14,9 @@ import hiredis
 import pytest
 
 from targets.engine.commands import COMMANDS as TABLE
-from targets.engine.digest import digest
-from targets.engine.documentation import arguments, synopses
+from targets.engine.introspection.documentation import arguments, synopses
 from targets.engine.resp import Error, encode
+from targets.engine.serialization.digest import digest
 from targets.engine.state import State
 from tests.support.command_shapes import LEFT_OUT, SHAPES, Shapes
 from tests.support.engine import execute

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from targets.engine.estimate import ANY
-from targets.engine.interpreter import SOURCE_BYTES_MAX
+from targets.engine.lua.interpreter import SOURCE_BYTES_MAX
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.table import find

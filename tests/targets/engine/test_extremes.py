@@ -7,10 +7,10 @@ import random
 
 import pytest
 
-from targets.engine import rdb, rdb_file
-from targets.engine.digest import digest
 from targets.engine.protocol import NEVER_MS
 from targets.engine.resp import Error
+from targets.engine.serialization import rdb, rdb_file
+from targets.engine.serialization.digest import digest
 from targets.engine.state import State
 from tests.support.engine import execute
 

@@ -8,20 +8,20 @@ from typing import Any
 
 import pytest
 
-from harness.campaign import execute as execute_run
 from harness.checkers.linearizability.checker import check
 from harness.errors import UsageError
 from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
+from harness.pipeline import execute as execute_run
+from harness.redis.workloads.command_arguments import HOMES
+from harness.redis.workloads.command_docs import Documented, read_docs
+from harness.redis.workloads.command_generator import LONG_TIMES, Drawer
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.workloads.command_arguments import HOMES
-from harness.workloads.command_docs import Documented, read_docs
-from harness.workloads.command_drawing import LONG_TIMES, Drawer
 from targets.engine.commands import COMMANDS as TABLE
-from targets.engine.model import TIME_MS, CommandModel, reply_of
-from targets.engine.model_base import AnyOf
+from targets.engine.models.base import AnyOf
+from targets.engine.models.sequential import TIME_MS, CommandModel, reply_of
 from targets.engine.resp import to_resp2
 from targets.engine.state import State
 from targets.engine.version import Version

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from targets.engine import rdb_file
-from targets.engine.digest import digest
-from targets.engine.rdb import crc64
 from targets.engine.resp import encode
+from targets.engine.serialization import rdb_file
+from targets.engine.serialization.digest import digest
+from targets.engine.serialization.rdb import crc64
 from targets.engine.state import State
 from tests.support.command_shapes import Shapes
 from tests.support.engine import execute

@@ -9,10 +9,10 @@ import time
 
 import pytest
 
-from harness.application.recording.resp import reply_of, shaped
 from harness.history.columns import freeze
+from harness.redis.application.recording.resp import reply_of, shaped
 from targets.engine.frozen import Frozen, copied
-from targets.engine.model_recorded import RecordedCommands
+from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import seeds
 from tests.support.live import Redis, redis_server
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from targets.engine.lua_source import analysed
-from targets.engine.model_lua import writable
-from targets.engine.model_recorded import RecordedCommands
+from targets.engine.lua.static_analysis import analysed
+from targets.engine.models.lua import writable
+from targets.engine.models.recorded import RecordedCommands
 
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000

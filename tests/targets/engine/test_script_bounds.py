@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from targets.engine.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forget
+from targets.engine.lua.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forget
+from targets.engine.lua.scripts import SECONDS_MAX, UNITS_MAX
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.resp import Error
-from targets.engine.scripts import SECONDS_MAX, UNITS_MAX
 from targets.engine.served import served_by
 from targets.engine.version import REFERENCE, Version
 from tests.support.exploration import EXPLORING
@@ -105,8 +105,8 @@ def test_a_script_ends_within_its_bounds(
     engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     divisor = 10 if name in IMMEDIATE and not EXPLORING else 1
-    monkeypatch.setattr("targets.engine.scripts.UNITS_MAX", UNITS_MAX // divisor)
-    monkeypatch.setattr("targets.engine.scripts.SECONDS_MAX", SECONDS_MAX / divisor)
+    monkeypatch.setattr("targets.engine.lua.scripts.UNITS_MAX", UNITS_MAX // divisor)
+    monkeypatch.setattr("targets.engine.lua.scripts.SECONDS_MAX", SECONDS_MAX / divisor)
     began = time.process_time()
     reply = run(engine, BOMBS[name])
     assert isinstance(reply, Error), reply
@@ -157,7 +157,7 @@ def test_patterns_on_long_texts_give_what_they_give_on_short_ones(
     expected = run(engine, short + script)
     assert not isinstance(expected, Error)
     forget()
-    monkeypatch.setattr("targets.engine.interpreter.STEPS_MAX", 0)
+    monkeypatch.setattr("targets.engine.lua.interpreter.STEPS_MAX", 0)
     try:
         assert run(PythonEngine(), short + script) == expected
     finally:

@@ -12,7 +12,7 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed
+from harness.redis.client import ConnectFailed
 
 AZS = ("az1", "az2", "az3")
 NOTHING = "no answer"

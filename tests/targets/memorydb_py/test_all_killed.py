@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import redis.exceptions as rx
 
-from harness.clients import ConnectFailed
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
+from harness.redis.client import ConnectFailed
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import amount, seeds
 

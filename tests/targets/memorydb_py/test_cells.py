@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.history.events import FaultEnded, Settled
 from harness.history.record import Plan, PlannedFault
 from harness.results import plan_run
@@ -29,11 +29,11 @@ OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
 SETTLE_MS = 5000  # bound on the time until the shard has recovered, in any seed's network
 
 
-def check(folder: Path, spec: Spec, plan: Plan | None = None) -> campaign.Judged:
+def check(folder: Path, spec: Spec, plan: Plan | None = None) -> pipeline.Judged:
     """Run a cell, which must be valid and recover in time."""
     made = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, made, plan=plan)
-    done = campaign.judge(made)
+    pipeline.execute(spec, made, plan=plan)
+    done = pipeline.judge(made)
     assert done.results.valid is True, done.results.why
     (settled,) = done.recorded.events.of(Settled)
     assert settled.what.ms is not None, settled.error

@@ -10,9 +10,9 @@ from redis.asyncio.cluster import RedisCluster
 from redis.cluster import LoadBalancingStrategy
 from redis.exceptions import RedisError
 
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
 from tests.targets.memorydb_py.shards import LONG
 

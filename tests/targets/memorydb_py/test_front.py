@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.bench import servers
+from harness.redis.bench import servers
 from targets.engine.resp import pack
 from targets.servers.front import AVAILABLE
 from tests.support.command_shapes import KEYS, SHAPES, Shapes

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
-from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
 from tests.targets.memorydb_py.recipes import RECIPES, Recipe, play
 

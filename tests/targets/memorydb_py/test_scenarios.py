@@ -16,7 +16,8 @@ from typing import Any
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
+from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.history.events import FaultBegan
@@ -27,7 +28,6 @@ from harness.nemesis.system import System
 from harness.results import plan_run
 from harness.simulation.world import OPERATOR
 from harness.spec import Spec
-from harness.targets import TargetOptions
 from targets.memorydb_py.log.messages import Base
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.target import MemoryDB
@@ -46,14 +46,14 @@ def fault(at_s: float, kind: str, until_s: float, **arguments: Any) -> PlannedFa
 
 def played(
     folder: Path, nodes: int, *faults: PlannedFault, time_limit_s: float = 5.0, **options: str
-) -> campaign.Judged:
+) -> pipeline.Judged:
     spec = Spec(
         target="memorydb", workload="set", environment="simulated", nodes=nodes, rate=50.0,
         time_limit_s=time_limit_s, options=OPTIONS | options,
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
-    campaign.execute(spec, run, plan=Plan(faults=faults))
-    return campaign.judge(run)
+    pipeline.execute(spec, run, plan=Plan(faults=faults))
+    return pipeline.judge(run)
 
 
 def test_a_hand_over_to_the_only_node_of_a_shard_does_nothing(tmp_path: Path) -> None:

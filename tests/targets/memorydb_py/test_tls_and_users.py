@@ -11,7 +11,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from harness.bench import servers
+from harness.redis.bench import servers
 from tests.targets.memorydb_py.test_command_line import refusal
 
 USERS = (

@@ -8,10 +8,10 @@ from typing import Any, cast
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
+from harness import pipeline
 from harness.errors import EnvironmentFailed
 from harness.history.events import Evicted
+from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.control import ControlPath
@@ -54,7 +54,7 @@ def test_a_key_that_may_have_been_evicted_is_no_broken_promise(
                 workload="register", time_limit_s=3, rate=200, seed=1)  # fmt: skip
     made = plan_run(tmp_path / "results", spec.directory_name)
     execute(spec, made)
-    results = campaign.judge(made).results
+    results = pipeline.judge(made).results
     assert results.valid == valid, results.why
     said = "linearizable: n1 evicted 7 keys under maxmemory-policy allkeys-lru"
     assert (said in results.why) == (valid == "unknown")

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.clients import Credentials
+from harness.db import TargetOptions
 from harness.environments.external import ExternalEnvironment
 from harness.environments.ports import LOOPBACK, Ports
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed
-from harness.targets import TargetOptions
+from harness.redis.client import Credentials
 from targets.control import Refreshed
 from targets.replicated.vanilla import Redis
 from tests.simulation.worlds import world

@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
+from harness import pipeline
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.history.record import Plan, PlannedFault, Results
+from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.targets import TargetOptions
 from targets.engine.commands import COMMANDS
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
@@ -156,7 +156,7 @@ def run(folder: Path, *faults: PlannedFault, **given: Any) -> Results:
     spec = Spec(target="redis-model", rate=200, **given)
     made = plan_run(folder / "results", spec.directory_name)
     execute(spec, made, plan=Plan(faults=faults) if faults else None)
-    return campaign.judge(made).results
+    return pipeline.judge(made).results
 
 
 @pytest.mark.parametrize(("workload", "nemesis"), [("register", "none"), soak("set", "slow")])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, cast
 
-from harness.clients import Credentials
+from harness.redis.client import Credentials
 from targets.control import ControlPath
 from targets.replicated.moves import SLOTS_AT_ONCE, SLOTS_FIRST, Moves
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
-from harness.campaign import execute
+from harness import pipeline
 from harness.history import read_history
 from harness.history.events import Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
+from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server
@@ -25,7 +25,7 @@ def run(folder: Path, target: str, fault: str, **given) -> tuple[Results, list[s
     execute(spec, made, plan=Plan(faults=(planned,)))
     changes = Recorded(read_history(made.history)[0]).events.of(Primaries)
     told = [node for event in changes for _, _, node in event.what.changes]
-    return campaign.judge(made).results, told
+    return pipeline.judge(made).results, told
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,7 @@ def test_a_fault_that_the_harness_can_t_heal_accuses_nobody(tmp_path: Path) -> N
                 nemesis="tests.extensions.stuck:Stuck", rate=200, interval_s=1)  # fmt: skip
     made = plan_run(tmp_path / "results", spec.directory_name)
     execute(spec, made)
-    results = campaign.judge(made).results
+    results = pipeline.judge(made).results
     assert results.valid == "unknown", results.why
     assert "Stuck could not be healed, and " in results.claims["recovers"].why
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.targets import TargetOptions
 from harness.topology import slot_of
 from targets.replicated.cluster import Cluster
 from tests.conftest import server

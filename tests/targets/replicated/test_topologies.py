@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import campaign
+from harness import pipeline
 from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history import read_history
@@ -247,8 +247,8 @@ def test_a_cluster_that_runs_already_is_followed(nothing_left: Path) -> None:
     with external_servers.cluster(nothing_left, server("redis-7.0")) as ports:
         spec = Spec(target="cluster", workload="set", environment="external", rate=100,
                     time_limit_s=5, addresses=addresses(ports[4:5]))  # fmt: skip
-        campaign.execute(spec, made, plan=Plan(faults=(failover,)))
-        results = campaign.judge(made).results
+        pipeline.execute(spec, made, plan=Plan(faults=(failover,)))
+        results = pipeline.judge(made).results
         recorded = Recorded(read_history(made.history)[0])
         assert [ask(port, "DBSIZE") for port in ports] == [0] * 6
     assert results.valid is True, results.why

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 
-from targets.engine.keys import matches
-from targets.engine.permissions import CATEGORIES, categories_of, uses
+from targets.engine.datatypes.keys import matches
+from targets.engine.introspection.permissions import CATEGORIES, categories_of, uses
 from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from targets.engine.descriptions import (
+from targets.engine.datatypes.keys import matches
+from targets.engine.introspection.descriptions import (
     Table,
     documentation,
     information,
     names_of,
 )
-from targets.engine.keys import matches
-from targets.engine.permissions import categories_of, uses
+from targets.engine.introspection.permissions import categories_of, uses
 from targets.engine.resp import BadSyntax, Command, Error, Members, Simple
 from targets.engine.table import find
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from targets.engine.keys import matches
+from targets.engine.datatypes.keys import matches
 from targets.engine.resp import Command, Push
 from targets.engine.table import wrong_words
 from targets.memorydb_py.node.admission import CROSSSLOT

@@ -8,7 +8,7 @@ import shlex
 import hiredis
 import pytest
 
-from targets.engine.permissions import CATEGORIES, categories_of, uses
+from targets.engine.introspection.permissions import CATEGORIES, categories_of, uses
 from targets.engine.served import served_by
 from targets.engine.table import find
 from targets.engine.version import REFERENCE

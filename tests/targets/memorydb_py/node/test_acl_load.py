@@ -8,7 +8,7 @@ import time
 import pytest
 
 import harness
-from harness.bench import servers
+from harness.redis.bench import servers
 from targets.memorydb_py.node.restricted import DIGEST, RESTRICTED
 from tests.support.exploration import soak
 from tests.support.live import Redis, redis_server

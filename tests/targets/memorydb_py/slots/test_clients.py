@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from redis.asyncio.cluster import RedisCluster
 
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.host import Address
 from harness.nemesis.move_slots import MoveSlots, Moving
 from harness.nemesis.system import System
-from harness.targets import TargetOptions
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.shards import LONG

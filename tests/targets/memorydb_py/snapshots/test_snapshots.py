@@ -10,8 +10,8 @@ import pytest
 
 from harness.simulation.delays import Delays
 from targets.engine.python import PythonEngine
-from targets.engine.rdb import Malformed, crc64
-from targets.engine.rdb_file import Loader
+from targets.engine.serialization.rdb import Malformed, crc64
+from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.node.settings import ENGINE_VERSION

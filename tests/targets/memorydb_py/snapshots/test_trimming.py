@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from harness.simulation.delays import Delays
-from targets.engine.rdb_file import Loader, assemble
+from targets.engine.serialization.rdb_file import Loader, assemble
 from targets.memorydb_py.log import inspect, store
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.snapshots.snapshot import FORMAT, position_of

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.protocol import Outcome
 from targets.engine.resp import Error, RequestParser, Simple, encode, pack
-from targets.engine.rewrite import rewritten
+from targets.engine.serialization.aof_rewrite import rewritten
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.replicated.redis_model.replication import Stream

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import redis.exceptions as rx
 
-from harness.clients import Credentials, RedisConnection
 from harness.history.crash_reports import find_crashes
+from harness.redis.client import Credentials, RedisConnection
 from harness.simulation.process import Process
 from harness.simulation.world import World
 from targets.engine.resp import pack

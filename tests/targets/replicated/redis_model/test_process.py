@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness import campaign, plan_run
+from harness import pipeline, plan_run
 from harness.history.events import FaultEnded
 from harness.history.record import Plan, PlannedFault
 from harness.spec import Spec
@@ -16,10 +16,10 @@ def test_nodes_are_processes_that_can_be_killed(tmp_path):
                 rate=100, options={"appendonly": "yes", "appendfsync": "always"})  # fmt: skip
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=1.0)
     run = plan_run(tmp_path, "model")
-    results = campaign.run(spec, run, plan=Plan(faults=(kill,)))
+    results = pipeline.run(spec, run, plan=Plan(faults=(kill,)))
     assert results.valid is not False, results.why
     assert results.claims["set"].valid is True, results.claims["set"].why
-    (ended,) = [each.what for each in campaign.judge(run).recorded.events.of(FaultEnded)]
+    (ended,) = [each.what for each in pipeline.judge(run).recorded.events.of(FaultEnded)]
     assert ended.effective
     assert ended.effect["exit_code"] == -9
     assert results.tested.operations["add"] > 0

@@ -1,1 +1,0 @@
-"""Checkers of the claims of runs that need no model."""

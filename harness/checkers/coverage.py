@@ -1,0 +1,285 @@
+"""Decides whether a run tested enough for a verdict of valid to mean anything.
+
+The verdict is never false. It is unknown where a kind of operation hardly ever succeeded, a
+required kind of fault had no effect, final reads are missing, or a process exited unexpectedly
+without violating the check `crashes`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.checkers.health.crashes import reported_as_crashes
+from harness.checkers.scope import omitted_operations
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
+from harness.history.operations import CRASHED, Pair
+from harness.history.record import Scope
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted, measured
+from harness.history.wording import named
+
+_NUMBER: Final = re.compile(r"\d+")
+
+
+class FaultCount(msgspec.Struct):
+    """The numbers of faults of a kind that were injected, were skipped, failed to be injected, and
+    had a measured effect."""
+
+    injected: int = 0
+    skipped: int = 0
+    failed: int = 0
+    effective: int = 0
+
+
+class Coverage:
+    """The claim that a run tested enough.
+
+    `minimum`: by kind of operation, the successes on the primary needed before the final reads.
+    `faults`: the required kinds of fault, each of which must have had an effect. `drawn`: nobody
+    asked for these kinds in particular, so one that could never be injected does not matter if
+    another had an effect. `final`: whether the workload has final reads. `least_ok`: how many
+    operations must succeed in all; `least_faults`: how many faults of a kind must have an effect.
+    `tested`: what was tested, as the faults are named by what they did. `untested`: what else the
+    user named and the run did not test, in words.
+    """
+
+    def __init__(
+        self,
+        *,
+        minimum: Mapping[str, int],
+        faults: Sequence[str],
+        final: bool,
+        drawn: bool = False,
+        least_ok: int = 0,
+        least_faults: Mapping[str, int] | None = None,
+        tested: Scope | None = None,
+        untested: Iterable[str] = (),
+    ) -> None:
+        self._minimum = dict(minimum)
+        self._faults = list(faults)
+        self._drawn = drawn
+        self._final = final
+        self._least_ok = least_ok
+        self._least_faults = dict(least_faults or {})
+        self._tested = tested
+        self._untested = list(untested)
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        counts = count_operations(recorded.pairs)
+        faults = count_faults(recorded)
+        omitted = sum(omitted_operations(recorded).values())
+        ok = omitted + sum(c.get("ok", 0) for c in counts.values())
+        missing = [
+            *_what_went_wrong(recorded),
+            *self._below_what_is_required(ok, faults, recorded),
+            *self._rare_operations(recorded),
+            *self._faults_without_effect(faults, recorded),
+            *self._untested,
+            *self._missing_at_the_end(recorded),
+        ]
+        evidence: dict[str, Any] = {
+            "operations": counts,
+            "faults": {kind: msgspec.to_builtins(count) for kind, count in faults.items()},
+            "unclassified_errors": sum(
+                1 for p in recorded.pairs if p.done is not None and p.done.is_unclassified
+            ),
+        }
+        if omitted:
+            evidence["succeeded_but_not_stored"] = omitted
+        if missing:
+            told = "; ".join(missing)
+            missing += [why for why in _crash_of_a_client(recorded) if why not in told]
+            return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
+        why = f"{counted(ok, 'operation')} succeeded"
+        if faults:
+            why += "; " + ", ".join(
+                (
+                    f"{c.effective} of {counted(c.injected, f'{named(kind, self._tested)} fault')} "
+                    "had an effect"
+                )
+                for kind, c in faults.items()
+            )
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    def _below_what_is_required(
+        self, ok: int, faults: Mapping[str, FaultCount], recorded: Recorded
+    ) -> Iterator[str]:
+        if ok < self._least_ok:
+            why = why_no_more(recorded.pairs)
+            yield (
+                f"only {counted(ok, 'operation')} succeeded, but --require-ok is {self._least_ok}: "
+                f"{why}"
+            )
+        for kind, least in self._least_faults.items():
+            effective = faults.get(kind, FaultCount()).effective
+            if effective < least:
+                yield (
+                    f"only {counted(effective, f'{kind} fault')} had an effect, but "
+                    f"--require-fault asks for {least}"
+                )
+
+    def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
+        final = recorded.final_index
+        tried = [p for p in recorded.primary_pairs if final is None or p.invoke.index < final]
+        counts = count_operations(tried)
+        rare: dict[str, list[str]] = {}  # by why they are
+        for f, needed in self._minimum.items():
+            succeeded = counts.get(f, {}).get("ok", 0)
+            if succeeded < needed:
+                why = why_no_more([p for p in tried if p.invoke.f == f])
+                why = "" if CRASHED in why else f": {why}"  # a crash is told once, in the end
+                count = (
+                    f"only {counted(succeeded, f'{f} operation')}"
+                    if succeeded
+                    else f"no {f} operation"
+                )
+                rare.setdefault(why, []).append(f"{count} succeeded (a verdict needs {needed})")
+        for why, kinds in rare.items():
+            yield f"{', '.join(kinds)}{why}"
+
+    def _faults_without_effect(
+        self, faults: Mapping[str, FaultCount], recorded: Recorded
+    ) -> Iterator[str]:
+        excused = self._drawn and any(count.effective for count in faults.values())
+        for kind in self._faults:
+            count = faults.get(kind, FaultCount())
+            only_skipped = count.skipped > 0 and not count.injected and not count.failed
+            if not count.effective and not (excused and only_skipped):
+                more = f", {count.skipped} skipped" if count.skipped else ""
+                more += f", {count.failed} failed" if count.failed else ""
+                why = _why_without_effect(kind, count, recorded)
+                yield (f"the fault {kind} had no effect ({count.injected} injected{more}){why}")
+
+    def _missing_at_the_end(self, recorded: Recorded) -> Iterator[str]:
+        final = recorded.final_index
+        if self._final and final is None:
+            yield (
+                "the run ended before the final reads, which verify the data after the faults are "
+                "healed"
+            )
+        elif self._final and final is not None:
+            unread = _unread(recorded, final)
+            if unread:
+                reads = [p for p in recorded.pairs if p.invoke.index >= final]
+                keys = counted(len(unread), "key")
+                yield f"no final read succeeded for {keys}: {why_no_more(reads)}"
+        if not recorded.events.of(Ended):
+            yield "the run did not complete"
+
+
+def why_no_more(pairs: Sequence[Pair]) -> str:
+    """Return how most of those operations ended that did not succeed. Errors that differ in numbers
+    only, as those of ports, are one."""
+    reasons = [
+        "no reply before the run ended" if p.done is None else p.done.error or "unknown outcome"
+        for p in pairs
+        if p.type != "ok"
+    ]
+    if not reasons:
+        return "no more operations were attempted; increase --time-limit or --rate"
+    alike = Counter(_NUMBER.sub("0", reason) for reason in reasons)
+    most, count = alike.most_common(1)[0]
+    example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == most)
+    return f"{count:,} of {counted(len(pairs), 'attempt')} ended with: {example}"
+
+
+def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str:
+    """Return the last reason that is known, after a colon: why healing or injecting failed, what
+    was measured instead of an effect, or why faults were skipped if none was injected."""
+    faults = [pair for pair in recorded.events.faults() if pair[0].what.fault == kind]
+    reasons = [began.what.skipped for began, _ in faults] if not count.injected else []
+    reasons += [measured(ended.what.effect) for _, ended in faults if ended is not None]
+    reasons += [began.error for began, _ in faults]
+    reasons += [e.error for e in recorded.events.of(FaultEnded) if e.what.fault == kind]
+    if not faults and recorded.events.of(ApplicationEnded):
+        return (
+            ": the application exited before the first fault; keep it running longer, for example "
+            "with --for 60s"
+        )
+    return next((f": {reason}" for reason in reversed(reasons) if reason), "")
+
+
+def _crash_of_a_client(recorded: Recorded) -> Iterator[str]:
+    """Yield the first error in the workload's own code, which is why operations are missing."""
+    errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
+    first = next((each for each in errors if CRASHED in each), None)
+    if first is not None:
+        yield first[first.index(CRASHED) :]
+
+
+def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
+    for event in recorded.events.of(Settled):
+        if event.error is not None:
+            yield (
+                "the run is inconclusive, because the database was not fully working again when "
+                f"the harness stopped waiting for it to recover: {event.error}"
+            )
+    damaged = {
+        began.what.did.get("process") or began.what.did.get("node")
+        for began, healed in recorded.events.faults()
+        if healed is not None and any(map(healed.what.effect.get, ("noticed", "failed_calls")))
+    }
+    crashes = reported_as_crashes(recorded)
+    for event in recorded.events:
+        if event.index in crashes:
+            continue
+        if isinstance(event.what, Alarm) and event.what.damage and event.what.process in damaged:
+            continue
+        if isinstance(event.what, ProcessEnded | Alarm):
+            yield f"{event.what.process} {event.what.what}"
+        elif isinstance(event.what, Doubt):
+            yield event.what.what
+    yield from missing_operations(recorded)
+
+
+def missing_operations(recorded: Recorded) -> Iterator[str]:
+    """Yield what is missing from a history whose lines are numbered from 0 without a gap."""
+    expected = 0
+    for op in recorded.history:
+        if op.index != expected:
+            last = op.index - 1
+            which = f"line {expected} is" if last == expected else f"lines {expected} to {last} are"
+            yield f"{which} missing from the history"
+        expected = op.index + 1
+
+
+def _unread(recorded: Recorded, final: int) -> set[Hashable]:
+    """Return the keys whose final reads on the primary were never answered."""
+    reads = [
+        p
+        for p in recorded.pairs
+        if p.invoke.index >= final and p.invoke.f == "read" and p.invoke.node is None
+    ]
+    answered = {p.invoke.value[0] for p in reads if p.type == "ok" and recorded.on_primary(p)}
+    return {p.invoke.value[0] for p in reads} - answered
+
+
+def count_operations(pairs: Iterable[Pair]) -> dict[str, dict[str, int]]:
+    """Return the number of operations by `f`, then by type; those never completed are `info`."""
+    counts: dict[str, Counter[str]] = {}
+    for p in pairs:
+        counts.setdefault(p.invoke.f, Counter())[p.type] += 1
+    return {f: dict(sorted(c.items())) for f, c in sorted(counts.items())}
+
+
+def count_faults(recorded: Recorded) -> dict[str, FaultCount]:
+    """Return the counts of each kind of fault, in alphabetical order."""
+    counts: dict[str, FaultCount] = {}
+    for began, ended in recorded.events.faults():
+        count = counts.setdefault(began.what.fault, FaultCount())
+        if began.what.skipped is not None:
+            count.skipped += 1
+            continue
+        if began.error is not None:
+            count.failed += 1
+            continue
+        count.injected += 1
+        count.effective += ended is not None and ended.what.effective
+    return dict(sorted(counts.items()))

@@ -1,0 +1,1 @@
+"""Checkers for sets, counters, queues, locks, bank accounts, TTLs and transactions."""

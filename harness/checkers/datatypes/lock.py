@@ -1,0 +1,209 @@
+"""Locks that expire: their fencing tokens, and that one owner holds them at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.datatypes.expiry import ClockErrors, check_expiring, deadline_of
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.models.lease import Lease
+from harness.violations import TYPES, ViolationType
+
+NOT_GREATER = TYPES["token-not-increasing"]
+TWICE = TYPES["token-granted-twice"]
+FORGOTTEN = TYPES["grant-forgotten"]
+HELD = TYPES["lock-held-twice"]
+
+
+NO_SUCCESSOR: Final = "no lock was acquired more than once, so there were no grants to compare"
+
+
+class Grant(NamedTuple):
+    """An acquired lock. `call`, `ret`: positions in the history."""
+
+    call: int
+    ret: int
+    token: int
+    owner: int
+    pair: Pair
+
+    def row(self) -> tuple[Pair, str]:
+        return self.pair, f"acquire by owner {self.owner}: granted, token {self.token}"
+
+
+def grants_of(recorded: Recorded) -> dict[Hashable, list[Grant]]:
+    """Return the acknowledged grants of each lock, in order of invocation."""
+    grants: dict[Hashable, list[Grant]] = {}
+    for p in recorded.primary_pairs:
+        if p.invoke.f == "acquire" and p.type == "ok" and p.done is not None:
+            lock, (owner, token) = p.done.value
+            if token is not None:
+                grants.setdefault(lock, []).append(
+                    Grant(p.invoke.index, p.done.index, token, owner, p)
+                )
+    return grants
+
+
+def _report(
+    findings: Findings,
+    type: ViolationType,
+    lock: Hashable,
+    first: Grant,
+    wrong: Grant,
+    **fields: Any,
+) -> None:
+    rows = [first.row(), wrong.row()]
+    findings.report(type, rows, key=lock, first=first.pair, wrong=wrong.pair, **fields)
+
+
+class FencingTokens:
+    """Checks tokens of `acquire` of (owner, token or None), and of `read` of the last token.
+
+    A grant that returned before another was invoked has the smaller token; no token is granted
+    twice; no grant has a larger token than the final read.
+    """
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        final = recorded.final_values
+        reads = {p.invoke.value[0]: p for p in recorded.primary_pairs
+                 if p.invoke.f == "read" and p.type == "ok"}  # fmt: skip
+        findings = Findings(recorded)
+        grants = grants_of(recorded)
+        for lock, of_lock in grants.items():
+            self._check_order(lock, of_lock, findings)
+            highest = max(of_lock, key=lambda g: g.token)
+            if final is not None and lock in final and final[lock] < highest.token:
+                rows = [highest.row(), (reads[lock], f"read the last token, {final[lock]}")]
+                findings.report(
+                    FORGOTTEN, rows, key=lock, first=highest.pair, wrong=reads[lock],
+                    last=final[lock],
+                )  # fmt: skip
+        count = sum(map(len, grants.values()))
+        evidence: dict[str, Any] = {"grants": count}
+        if findings:
+            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
+        if final is None:
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "the run has no final reads, so it is unknown whether the last fencing tokens "
+                    "were retained"
+                ),
+                evidence=evidence,
+            )
+        if not any(len(of_lock) > 1 for of_lock in grants.values()):
+            why = NO_SUCCESSOR
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if any(lock not in final for lock in grants):
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "no final read succeeded for a lock, so it is unknown whether its last fencing "
+                    "token was retained"
+                ),
+                evidence=evidence,
+            )
+        why = f"fencing tokens increased monotonically across {count:,} lock grants"
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    @staticmethod
+    def _check_order(lock: Hashable, grants: list[Grant], findings: Findings) -> None:
+        by_ret = sorted(grants, key=lambda g: g.ret)
+        before: Grant | None = None  # with the highest token, of those that returned before
+        i = 0
+        tokens: dict[int, Grant] = {}
+        for grant in sorted(grants, key=lambda g: g.call):
+            while i < len(by_ret) and by_ret[i].ret < grant.call:
+                if before is None or by_ret[i].token > before.token:
+                    before = by_ret[i]
+                i += 1
+            if before is not None and before.token >= grant.token:
+                _report(findings, NOT_GREATER, lock, before, grant)
+            elif grant.token in tokens:
+                _report(findings, TWICE, lock, tokens[grant.token], grant)
+            tokens.setdefault(grant.token, grant)
+
+
+class Exclusion:
+    """The claim that a lock is granted to nobody else before the earliest end of a lease, unless a
+    release of it was called. The earliest end: the call of the acquire, plus the lease, less the
+    clock error."""
+
+    def __init__(self, lease_ms: int) -> None:
+        self._lease_ms = lease_ms
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        findings = Findings(recorded)
+        clocks = ClockErrors(recorded)
+        released: dict[tuple[Hashable, int], Pair] = {}
+        for p in recorded.primary_pairs:
+            if p.invoke.f == "release" and p.type != "fail":
+                lock, owner = p.invoke.value
+                released.setdefault((lock, owner), p)
+        compared = 0
+        grants = grants_of(recorded)
+        for lock, of_lock in grants.items():
+            ends = [deadline_of(g.pair, self._lease_ms, clocks).earliest for g in of_lock]
+
+            def lasted(i: int, other: Grant) -> bool:
+                """Whether the lease of grant i certainly lasted when the other one was granted."""
+                release = released.get((lock, of_lock[i].owner))  # noqa: B023
+                over = release is not None and release.invoke.index < other.ret
+                done = other.pair.done
+                return not over and done is not None and done.time < ends[i]  # noqa: B023
+
+            for i, first in enumerate(of_lock):
+                for j in range(i + 1, len(of_lock)):
+                    second = of_lock[j]
+                    if second.pair.invoke.time >= ends[i]:
+                        break
+                    compared += 1
+                    concurrent = second.call < first.ret
+                    if lasted(i, second) and (not concurrent or lasted(j, first)):
+                        _report(findings, HELD, lock, first, second, lease_ms=self._lease_ms)
+                        break
+        count = sum(map(len, grants.values()))
+        evidence: dict[str, Any] = {"grants": count, "compared": compared}
+        if findings:
+            return findings.verdict(evidence, f"in {counted(count, 'lock grant')}, ")
+        certain = any(
+            deadline_of(g.pair, self._lease_ms, clocks).earliest > g.pair.invoke.time
+            for of_lock in grants.values()
+            for g in of_lock
+        )
+        if not any(len(of_lock) > 1 for of_lock in grants.values()) or not certain:
+            why = (
+                NO_SUCCESSOR
+                if certain
+                else (
+                    "the servers' clocks may have been wrong by more than the duration of the "
+                    "lock's lease, so mutual exclusion cannot be checked"
+                )
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        return Verdict(
+            valid=True,
+            evidence=evidence,
+            why=f"none of {count:,} lock grants overlapped another owner's lease",
+        )
+
+
+class LinearizableLeases:
+    """The claim that acquires, releases, reads and expiries of each lock are linearizable."""
+
+    def __init__(self, lease_ms: int) -> None:
+        self._lease_ms = lease_ms
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        def lease(p: Pair) -> Iterator[tuple[Any, int]]:
+            if p.invoke.f == "acquire":
+                owner, token = p.value[1]
+                if token is not None or p.type == "info":
+                    yield [owner, token], self._lease_ms
+
+        return check_expiring(recorded, Lease(), lease)

@@ -1,0 +1,331 @@
+"""Queues: every answer about an element against what is known of its push.
+
+Each element is pushed once, so that its push and its pop tell between which positions of the
+history it certainly was in the queue. A violation is a contradiction of these: of one element, of
+two that left in the wrong order, or of one that was inside when a pop found nothing. These are the
+conditions of native/fifo.hpp (Henzinger, Sezgin & Vafeiadis 2013), and bounds for the lengths that
+pushes were answered.
+
+They are checked here one by one, as a claim tells how many elements were lost, returned twice and
+so on, of which a search for an order would show the first. An element that is missing is not
+assigned to a pop of unknown outcome: only their numbers are compared.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Any
+
+from harness.checkers.findings import (
+    Findings,
+)
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.columns import OPEN
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.violations import TYPES, ViolationType
+
+LOST = TYPES["queue-element-lost"]
+TWICE = TYPES["queue-element-redelivered"]
+DUPLICATED = TYPES["queue-element-duplicated"]
+FAILED = TYPES["failed-push-visible"]
+NEVER = TYPES["element-never-pushed"]
+ORDER = TYPES["queue-reordered"]
+EMPTY = TYPES["queue-falsely-empty"]
+LENGTH = TYPES["queue-wrong-length"]
+
+
+@dataclass(slots=True)
+class _Element:
+    """An element: its push, and the pops and reads that returned it."""
+
+    name: Any
+    push: Pair | None
+    pops: list[Pair]
+    reads: list[Pair]
+
+    @property
+    def in_ret(self) -> int:
+        """Position by which it certainly was in the queue; OPEN if that is not known."""
+        known = self.push is not None and self.push.type == "ok" and self.push.done is not None
+        entered = self.push.done.index if known else OPEN  # type: ignore[union-attr]
+        seen = (p.done.index for p in (*self.pops, *self.reads) if p.done is not None)
+        return min([entered, *seen])
+
+    @property
+    def out_call(self) -> int:
+        """Position until which it certainly was in the queue, if it was returned; else OPEN."""
+        if self.pops:
+            return self.pops[0].invoke.index
+        return max((p.invoke.index for p in self.reads), default=OPEN)
+
+    @property
+    def returned(self) -> bool:
+        return bool(self.pops or self.reads)
+
+
+class QueueAccounting:
+    """Accounts for `push` of unique elements at the end, completed with the element or (element,
+    length after it), `pop` of the first (None: there was none), and `read` of the remaining ones,
+    by key.
+
+    Elements that nobody returned may have been popped by pops of unknown outcome, one each.
+    """
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        final = recorded.final_values
+        findings = Findings(recorded)
+        by_key: dict[Hashable, list[Pair]] = {}
+        for p in recorded.primary_pairs:
+            by_key.setdefault(p.invoke.value[0], []).append(p)
+        queues = [_Queue(key, pairs, findings) for key, pairs in by_key.items()]
+        excused = 0
+        for queue in queues:
+            queue.check_elements()
+            queue.check_order()
+            queue.check_empty_pops()
+            queue.check_lengths()
+            if final is not None and queue.key in final:
+                excused += queue.check_losses()
+        unread = [
+            q.key
+            for q in queues
+            if q.key not in (final or {}) and any(p.type != "fail" for p in q.pushes)
+        ]
+        evidence: dict[str, Any] = {
+            "acknowledged": sum(p.type == "ok" for q in queues for p in q.pushes),
+            "popped": sum(len(e.pops) for q in queues for e in q.elements.values()),
+            "left": sum(map(len, (final or {}).values())),
+            "lost": findings.counts[LOST],
+            "excused": excused,
+            "pops_unknown": sum(len(q.open_pops) for q in queues),
+        }
+        if findings:
+            context = (
+                "in "
+                f"{counted(evidence['acknowledged'], 'acknowledged push', 'acknowledged pushes')}, "
+            )
+            return findings.verdict(evidence, context)
+        if final is None:
+            return Verdict(
+                valid=UNKNOWN,
+                why="the run has no final reads, so it is unknown whether elements were lost",
+                evidence=evidence,
+            )
+        if unread:
+            why = (
+                f"no final read succeeded for {counted(len(unread), 'queue')}, so it is unknown "
+                "whether elements were lost"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if not evidence["acknowledged"] or not evidence["popped"]:
+            why = (
+                "no push was acknowledged, or no element was popped; a verdict needs at least one "
+                "of each"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        return Verdict(
+            valid=True,
+            evidence=evidence,
+            why=(
+                f"all {evidence['acknowledged']:,} acknowledged elements were popped once, in "
+                "order, or are still in the queue"
+            )
+            + (f" ({excused} may have been popped by a client that got no reply)"
+               if excused else ""),
+        )  # fmt: skip
+
+
+class _Queue:
+    """The operations of one key."""
+
+    def __init__(self, key: Hashable, pairs: list[Pair], findings: Findings) -> None:
+        self.key = key
+        self.pushes = [p for p in pairs if p.invoke.f == "push"]
+        self.open_pops = sorted(
+            p.invoke.index for p in pairs if p.invoke.f == "pop" and p.type == "info"
+        )
+        self._empty = [p for p in pairs if p.invoke.f == "pop" and _result(p) is None
+                       and p.type == "ok"]  # fmt: skip
+        self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
+        self._findings = findings
+        self.elements: dict[Any, _Element] = {
+            p.invoke.value[1]: _Element(p.invoke.value[1], p, [], []) for p in self.pushes
+        }
+        for p in pairs:
+            if p.invoke.f == "pop" and p.type == "ok" and _result(p) is not None:
+                self._element(_result(p)).pops.append(p)
+        for read in self._reads:
+            for name in dict.fromkeys(_result(read)):
+                self._element(name).reads.append(read)
+
+    def _element(self, name: Any) -> _Element:
+        return self.elements.setdefault(name, _Element(name, None, [], []))
+
+    def _report(self, type: ViolationType, *involved: tuple[Pair, str], **fields: Any) -> None:
+        self._findings.report(type, involved, key=self.key, **fields)
+
+    def check_elements(self) -> None:
+        """Report elements that must not have been returned, or not so often."""
+        for read in self._reads:
+            for name, times in Counter(_result(read)).items():
+                if times > 1:
+                    row = read, "read the remaining elements"
+                    self._report(DUPLICATED, row, value=name, wrong=read, times=times)
+        for e in self.elements.values():
+            if not e.returned:
+                continue
+            uses = [(p, f"pop {e.name}") for p in e.pops]
+            left = [(p, f"read {e.name} among the remaining elements")
+                    for p in e.reads if e.pops and e.pops[0].done is not None
+                    and p.invoke.index > e.pops[0].done.index]  # fmt: skip
+            rows = [*_pushed(e), *uses, *left]
+            first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
+            shown = rows if uses else [*rows, (first, f"read {e.name}")]
+            if e.push is None or first.done is None or e.push.invoke.index > first.done.index:
+                self._report(NEVER, *shown, value=e.name, wrong=first)
+            elif e.push.type == "fail":
+                self._report(FAILED, *shown, value=e.name, first=e.push, wrong=first)
+            if len(e.pops) > 1 or left:
+                other = e.pops[1] if len(e.pops) > 1 else left[0][0]
+                self._report(TWICE, *rows, value=e.name, first=e.pops[0], wrong=other)
+
+    def check_order(self) -> None:
+        """Report elements that overtook one that was pushed before them."""
+        pushed = sorted(
+            (e for e in self.elements.values() if e.push is not None and e.returned),
+            key=lambda e: e.in_ret,
+        )
+        entered = sorted(
+            (e for e in pushed if e.pops), key=lambda e: e.push.invoke.index if e.push else 0
+        )
+        last: _Element | None = None  # of those that entered before, the one that left last
+        i = 0
+        for e in entered:
+            assert e.push is not None
+            while i < len(pushed) and pushed[i].in_ret < e.push.invoke.index:
+                if last is None or pushed[i].out_call > last.out_call:
+                    last = pushed[i]
+                i += 1
+            out = e.pops[0].done
+            if last is not None and out is not None and last.out_call > out.index:
+                self._overtook(e, last)
+        for read in self._reads:
+            before: _Element | None = None  # the one pushed last, of those further to the front
+            for name in _result(read):
+                e = self.elements[name]
+                if e.push is None:
+                    continue
+                if (
+                    before is not None
+                    and before.push is not None
+                    and _acknowledged_before(e.push, before.push)
+                ):
+                    self._overtook(before, e, read)
+                if (
+                    before is None
+                    or before.push is None
+                    or (e.push.invoke.index > before.push.invoke.index)
+                ):
+                    before = e
+
+    def _overtook(self, e: _Element, earlier: _Element, read: Pair | None = None) -> None:
+        assert earlier.push is not None
+        assert e.push is not None
+        rows = [*_pushed(earlier), *_pushed(e), *((p, f"pop {e.name}") for p in e.pops[:1]),
+                *((p, f"pop {earlier.name}") for p in earlier.pops[:1])]  # fmt: skip
+        if read is not None:
+            rows.append((read, f"read {e.name} before {earlier.name}"))
+        elif not earlier.pops:
+            rows += [(p, f"read {earlier.name}, still in the queue") for p in earlier.reads[-1:]]
+        self._report(
+            ORDER, *rows, value=e.name, first=earlier.push, wrong=read or e.pops[0],
+            earlier=earlier.name, push=e.push,
+        )  # fmt: skip
+
+    def check_empty_pops(self) -> None:
+        """Report pops of nothing while more elements were in the queue than pops of unknown
+        outcome can have taken."""
+        entered = sorted((e for e in self.elements.values() if e.in_ret != OPEN),
+                         key=lambda e: e.in_ret)  # fmt: skip
+        starts = [e.in_ret for e in entered]
+        for pop in self._empty:
+            assert pop.done is not None
+            inside = [
+                e
+                for e in entered[: bisect_left(starts, pop.invoke.index)]
+                if e.out_call > pop.done.index
+            ]
+            stayed = [e for e in inside if e.returned]
+            opened = bisect_left(self.open_pops, pop.done.index)
+            if stayed or len(inside) > opened:
+                e = (stayed or inside)[0]
+                self._report(
+                    EMPTY,
+                    *_pushed(e),
+                    (pop, "pop nothing"),
+                    *((p, f"pop {e.name}") for p in e.pops[:1]),
+                    *((p, f"read {e.name}") for p in e.reads[:1]),
+                    value=e.name,
+                    first=e.push,
+                    wrong=pop,
+                    inside=len(inside),
+                    open_pops=opened,
+                )
+
+    def check_lengths(self) -> None:
+        """Report pushes that were answered more or fewer elements than there can have been."""
+        entered = sorted(e.in_ret for e in self.elements.values())
+        called = sorted(p.invoke.index for p in self.pushes if p.type != "fail")
+        left_call = sorted(p.invoke.index for e in self.elements.values() for p in e.pops[:1])
+        left_ret = sorted(p.done.index for e in self.elements.values()
+                          for p in e.pops[:1] if p.done is not None)  # fmt: skip
+        for p in self.pushes:
+            value = None if p.done is None or p.type != "ok" else p.done.value[1]
+            if not isinstance(value, list) or p.done is None:
+                continue
+            length = value[1]
+            call, ret = p.invoke.index, p.done.index
+            taken = bisect_left(left_call, ret) + bisect_left(self.open_pops, ret)
+            least = max(0, bisect_left(entered, call) - taken) + 1
+            most = bisect_left(called, ret) - bisect_left(left_ret, call)
+            if not least <= length <= most:
+                self._report(
+                    LENGTH, (p, f"push {value[0]}, length {length}"), value=value[0], wrong=p,
+                    length=length, least=least, most=most,
+                )  # fmt: skip
+
+    def check_losses(self) -> int:
+        """Report acknowledged elements that nobody returned, if there are more than pops of unknown
+        outcome can have taken; return how many were excused."""
+        missing = [e for e in self.elements.values()
+                   if not e.returned and e.push is not None and e.push.type == "ok"]  # fmt: skip
+        opened = len(self.open_pops)
+        if len(missing) <= opened:
+            return len(missing)
+        for e in missing:
+            assert e.push is not None
+            self._report(
+                LOST,
+                *_pushed(e),
+                *((p, f"read {counted(len(_result(p)), 'element')}, without {e.name}")
+                  for p in self._reads[-1:]),
+                value=e.name, first=e.push, lost=[e.push], open_pops=opened,
+            )  # fmt: skip
+        return 0
+
+
+def _result(p: Pair) -> Any:
+    return p.done.value[1] if p.done is not None else None
+
+
+def _pushed(e: _Element) -> list[tuple[Pair, str]]:
+    return [] if e.push is None else [(e.push, f"push {e.name}")]
+
+
+def _acknowledged_before(one: Pair, other: Pair) -> bool:
+    return one.type == "ok" and one.done is not None and one.done.index < other.invoke.index

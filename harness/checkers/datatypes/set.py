@@ -1,0 +1,268 @@
+"""Sets: every answer about an element against what is known of its add."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from harness.checkers.findings import (
+    Findings,
+)
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.violations import TYPES, ViolationType
+
+LOST = TYPES["element-lost"]
+UNREAD = TYPES["observed-element-lost"]
+STALE = TYPES["element-stale-read"]
+GONE = TYPES["observed-element-stale-read"]
+TWICE = TYPES["element-duplicated"]
+MEMBER = TYPES["element-already-member"]
+FAILED = TYPES["failed-add-visible"]
+NEVER = TYPES["element-never-added"]
+KINDS = frozenset({LOST, UNREAD, STALE, GONE, TWICE, MEMBER, FAILED, NEVER})
+READ_ONLY = frozenset({UNREAD, GONE})  # of elements that were read, but not acknowledged
+MISSING = frozenset({LOST, UNREAD})  # in the end
+
+
+class SetAccounting:
+    """Accounts for `add` of unique elements, completed with the element or (element, whether it was
+    new), and `read` of all members, by key.
+
+    An element must be in every read that is invoked after its add was acknowledged or after another
+    read returned it, once; it must be in none that returned before its add was invoked, or if its
+    add failed. An add must find its element absent. `noun`: told before each element. `without`:
+    kinds of violation that another claim is about. `judged`: whether the others make a run invalid.
+    """
+
+    def __init__(
+        self, noun: str = "", *, without: Collection[str] = (), judged: bool = True
+    ) -> None:
+        self._noun = noun
+        self._without = without
+        self._judged = judged
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        final = recorded.final_values
+        findings = Findings(recorded, self._without)
+        adds: dict[Hashable, dict[Any, Pair]] = {}
+        reads: dict[Hashable, list[Pair]] = {}
+        asked: list[Pair] = []
+        acknowledged = attempts = 0
+        for p in recorded.primary_pairs:
+            if p.invoke.f == "add":
+                attempts += 1
+                key, element = p.invoke.value
+                adds.setdefault(key, {})[element] = p
+                acknowledged += p.type == "ok"
+                if p.done is not None and p.type == "ok" and p.done.value[1:] == [[element, False]]:
+                    rows = [(p, f"add {element}")]
+                    findings.report(MEMBER, rows, key=key, value=element, wrong=p, label=self._noun)
+            elif p.invoke.f == "read" and p.type == "ok":
+                reads.setdefault(p.invoke.value[0], []).append(p)
+            elif p.invoke.f == "contains" and p.done is not None and p.type == "ok":
+                asked.append(p)
+        for p in asked:
+            _check_absent(p, adds, final, findings, self._noun)
+        for key in dict.fromkeys([*adds, *reads]):
+            of_key = _Key(key, adds.get(key, {}), reads.get(key, []), findings, self._noun)
+            of_key.check_members()
+            of_key.check_absences(None if final is None else final.get(key))
+        unread = (
+            []
+            if final is None
+            else [
+                key
+                for key, of_key in adds.items()
+                if key not in final and any(p.type != "fail" for p in of_key.values())
+            ]
+        )
+        evidence: dict[str, Any] = {
+            "attempts": attempts,
+            "acknowledged": acknowledged,
+            "recovered": sum(
+                element in adds[key] and adds[key][element].type == "info"
+                for key in adds
+                for element in (final or {}).get(key, ())
+            ),
+            "lost": findings.counts[LOST],
+            "unread_keys": len(unread),
+        }
+        if findings:
+            verdict = findings.verdict(
+                evidence, f"in {counted(acknowledged, 'acknowledged add')}, "
+            )
+            return replace(verdict, judged=self._judged)
+        if final is None:
+            return self._unknown(
+                "the run has no final reads, so it is unknown whether elements were lost", evidence
+            )
+        if unread:
+            return self._unknown(
+                f"no final read succeeded for {counted(len(unread), 'key')}, so it is unknown "
+                "whether elements were lost",
+                evidence,
+            )
+        if not acknowledged:
+            return self._unknown("no add was acknowledged, so there was nothing to check", evidence)
+        why = self._why_valid(acknowledged, counted(sum(map(len, reads.values())), "read"))
+        return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
+
+    def _why_valid(self, acknowledged: int, reads: str) -> str:
+        if LOST not in self._without:
+            return (
+                f"all {acknowledged:,} acknowledged elements are present exactly once, and none "
+                f"was missing from a later read ({reads} checked)"
+            )
+        if UNREAD not in self._without:
+            return f"in {reads}, no unacknowledged element was read and later lost"
+        return f"{reads} returned no duplicate element and no element that was never added"
+
+    def _unknown(self, why: str, evidence: dict[str, Any]) -> Verdict:
+        return Verdict(valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence)
+
+
+def _check_absent(
+    p: Pair,
+    adds: dict[Hashable, dict[Any, Pair]],
+    final: dict[Hashable, Any] | None,
+    findings: Findings,
+    noun: str,
+) -> None:
+    """Report an element that was said to be absent after its add was acknowledged, unless the final
+    read lacks it, too, which is reported anyway."""
+    assert p.done is not None
+    key, (element, present) = p.done.value
+    add = adds.get(key, {}).get(element)
+    if present or add is None or add.type != "ok" or add.done is None:
+        return
+    lost = final is not None and key in final and element not in final[key]
+    if add.done.index < p.invoke.index and not lost:
+        rows = [(add, f"{noun or 'add '}{element}"), (p, f"{noun}{element} is absent")]
+        findings.report(STALE, rows, key=key, value=element, first=add, wrong=p, label=noun)
+
+
+class _Key:
+    """The operations of one key. `adds`: by element. `reads`: in order of invocation."""
+
+    def __init__(
+        self,
+        key: Hashable,
+        adds: dict[Any, Pair],
+        reads: list[Pair],
+        findings: Findings,
+        noun: str,
+    ) -> None:
+        self._key = key
+        self._adds = adds
+        self._reads = reads
+        self._findings = findings
+        self._noun = noun
+        self._told: set[Any] = set()
+
+    def check_members(self) -> None:
+        """Report what a read must not contain."""
+        for read in self._reads:
+            assert read.done is not None
+            members = read.done.value[1]
+            unique = set(members)
+            if len(unique) != len(members):
+                for element, times in Counter(members).items():
+                    if times > 1 and element not in self._told:
+                        self._report(TWICE, element, read, times=times)
+            for element in unique if not unique <= self._told else ():
+                add = self._adds.get(element)
+                if element in self._told:
+                    continue
+                if add is None or add.invoke.index > read.done.index:
+                    self._report(NEVER, element, read)
+                elif add.type == "fail":
+                    self._report(FAILED, element, read)
+
+    def _report(self, type: ViolationType, element: Any, read: Pair, **fields: Any) -> None:
+        self._told.add(element)
+        rows = [*self._added(element), (read, self._did(read, "with", element))]
+        self._findings.report(
+            type, rows, key=self._key, value=element, first=self._adds.get(element), wrong=read,
+            label=self._noun, **fields,
+        )  # fmt: skip
+
+    def check_absences(self, final: list[Any] | None) -> None:
+        """Report the elements that are missing from a read, each once."""
+        left = None if final is None else set(final)
+        for read, missing, seen_by in self._missing():
+            assert read.done is not None
+            for element in missing:
+                self._told.add(element)
+                add, seen = self._adds.get(element), seen_by.get(element)
+                if seen is not None and not _precedes(seen, read):  # it proves nothing
+                    seen = self._last_read_with(element, read)
+                known = add is not None and add.type == "ok"
+                lost = left is not None and element not in left
+                kind = (LOST if known else UNREAD) if lost else (STALE if known else GONE)
+                self._findings.report(
+                    kind,
+                    [
+                        *self._added(element),
+                        *([] if seen is None else [(seen, self._did(seen, "with", element))]),
+                        (read, self._did(read, "without", element)),
+                    ],
+                    key=self._key,
+                    value=element,
+                    first=add if add and known and (lost or _precedes(add, read)) else seen,
+                    wrong=read,
+                    label=self._noun,
+                    is_last=read is self._reads[-1],
+                )
+
+    def _missing(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
+        """Yield reads that lack elements which they had to return, with those elements that were
+        not told yet, and the reads that had returned elements before."""
+        events: list[tuple[int, int, Pair]] = []
+        for add in self._adds.values():
+            if add.type == "ok" and add.done is not None:
+                events.append((add.done.index, 0, add))
+        for read in self._reads:
+            assert read.done is not None
+            events += [(read.invoke.index, 1, read), (read.done.index, 2, read)]
+        must: set[Any] = set()
+        owed: dict[int, set[Any]] = {}
+        seen_by: dict[Any, Pair] = {}
+        for _, what, p in sorted(events, key=lambda event: event[0]):
+            assert p.done is not None
+            if what == 0:
+                must.add(p.invoke.value[1])
+            elif what == 1:
+                owed[p.invoke.index] = set(must)
+            else:
+                members = set(p.done.value[1])
+                missing = owed.pop(p.invoke.index) - members - self._told
+                if missing:
+                    yield p, sorted(missing), seen_by
+                for element in members - must:
+                    if element in self._adds and self._adds[element].type != "fail":
+                        must.add(element)
+                for element in members:
+                    seen_by[element] = p
+
+    def _last_read_with(self, element: Any, before: Pair) -> Pair | None:
+        """Return the last read that returned an element before another read was invoked."""
+        earlier = (read for read in reversed(self._reads) if _precedes(read, before))
+        return next((read for read in earlier if element in read.value[1]), None)
+
+    def _added(self, element: Any) -> list[tuple[Pair, str]]:
+        add = self._adds.get(element)
+        return [] if add is None else [(add, f"{self._noun or 'add '}{element}")]
+
+    def _did(self, read: Pair, how: str, element: Any) -> str:
+        assert read.done is not None
+        return f"read {counted(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
+
+
+def _precedes(a: Pair, b: Pair) -> bool:
+    return a.done is not None and a.done.index < b.invoke.index

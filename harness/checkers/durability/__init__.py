@@ -1,0 +1,1 @@
+"""Checkers that look for lost writes."""

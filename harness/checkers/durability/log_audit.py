@@ -1,0 +1,282 @@
+"""Audit of a history against the log of the database as ground truth."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Sequence
+from typing import Any, Final, Protocol, runtime_checkable
+
+import msgspec
+
+from harness.checkers.durability.commit_time import EARLY, SlowSyncs
+from harness.checkers.findings import (
+    Findings,
+)
+from harness.checkers.linearizability.actions import action_text, noun_of_key
+from harness.checkers.linearizability.entry import Entry
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.columns import OPEN, freeze
+from harness.history.events import DifferentKey, Digests, LogRead
+from harness.history.operations import Op, Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.models.transactions import in_group
+from harness.violations import TYPES, ViolationType
+
+ID_WORDS = 3  # first words of an effect, which identify it: command, key, value
+
+MAX_EXAMPLES: Final = 20
+UNLOGGED: Final = TYPES["write-not-logged"]
+FAILED: Final = TYPES["failed-write-logged"]
+TWICE: Final = TYPES["write-logged-twice"]
+UNCOMMITTED: Final = TYPES["uncommitted-read"]
+SPLIT: Final = TYPES["torn-log-entry"]
+DIFFER: Final = TYPES["state-differs-from-log"]
+
+
+class Traced(Protocol):
+    """A workload whose operations leave distinct effects in the log."""
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        """Return what an operation leaves in the log if it happened: the first words of effects,
+        distinct from those of every other operation."""
+        ...
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the effects that a successful operation observed, so they must be in the log."""
+        ...
+
+
+@runtime_checkable
+class Atomic(Protocol):
+    """A workload whose operations leave effects that are not distinct, beside one that is."""
+
+    def beside(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the effects that must be in the entry that has the first of `effects`."""
+        ...
+
+
+class LogAudit:
+    """Every acknowledged write is in the log once, no failed one is, one of unknown outcome is at
+    most once; the effects of one operation are in one entry; every value that was read had been
+    committed; while disks are slow, no write is answered or read before one sync has passed; every
+    node and every snapshot has the digest of a replay of the log; entries that were read from
+    several copies of the log are equal; a shard that takes slots over has their keys as the other
+    one had them.
+
+    Needs the events `LogRead` and `Digests`, at the end.
+    """
+
+    def __init__(self, workload: Traced) -> None:
+        self._workload = workload
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        log = [entry for event in recorded.events.of(LogRead) for entry in event.what.entries]
+        found = recorded.events.of(Digests)
+        if not found:
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "the transaction log was not read at the end of the run, so it could not be "
+                    "compared with the history"
+                ),
+            )
+        shards = [event.what for event in found]
+        failed = [digests.error for digests in shards if digests.error is not None]
+        if failed:
+            return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
+        entries = [
+            [tuple(str(word) for word in effect[:ID_WORDS]) for effect in effects]
+            for _, effects in log
+        ]
+        logged = Counter(effect for effects in entries for effect in effects)
+        findings = Findings(recorded)
+        examples = self._wrong(findings, recorded, logged)
+        examples += self._split(findings, recorded, entries)
+        self._early(findings, recorded)
+        problems = findings.summary()
+        wrong = findings.counts.total()
+        damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
+        differing = [what for digests in shards for what in self._differing(digests, damaged)]
+        for each in differing:
+            findings.report(DIFFER, difference=each)
+        evidence: dict[str, Any] = {
+            "entries": sum(digests.entries for digests in shards) or len(log),
+            "effects": sum(logged.values()),
+            "wrong": wrong,
+            "examples": examples[:MAX_EXAMPLES],
+            "digests": msgspec.to_builtins(shards),
+        }
+        if different := [f"{k.holder}, {_differs(k)}" for shard in shards for k in shard.keys]:
+            evidence["different_keys"] = different
+        if findings:
+            why = "; ".join([*problems, *differing])
+            return Verdict(valid=False, why=why, evidence={**evidence, **findings.evidence()})
+        for digests in shards:
+            unread = [az for az, entries in digests.copies.items() if not entries]
+            if unread or (len(digests.copies) > 1 and not digests.compared):
+                source = ", ".join(unread) if unread else "more than one log replica"
+                why = (
+                    f"no transaction log entry was read from {source}, so it is unknown whether "
+                    "the replicas of the log agree"
+                )
+                return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
+        agree = (
+            f"the outcomes that clients saw for {counted(checked, 'write')} agree with the "
+            f"{counted(evidence['entries'], 'entry', 'entries')} of the transaction log"
+        )
+        if not checked:  # the workload does not say what its writes leave there
+            agree = f"the transaction log has {counted(evidence['entries'], 'entry', 'entries')}"
+        holders = counted(sum(len(digests.nodes) for digests in shards), "node")
+        if snapshots := sum(len(digests.snapshots) for digests in shards):
+            holders += f" and {counted(snapshots, 'snapshot')}"
+        why = f"{agree}; replaying the log reproduces the data of {holders}"
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    def _wrong(
+        self, findings: Findings, recorded: Recorded, logged: Counter[tuple[str, ...]]
+    ) -> list[dict[str, Any]]:
+        """Add the operations that disagree with the log; return them as `examples`."""
+        committed = set(logged)
+        examples = []
+
+        for p in recorded.pairs:
+            op = p.done if p.type == "ok" and p.done is not None else p.invoke
+            for effect in self._workload.effects(op):
+                count = logged[effect]
+                if p.type == "ok" and count == 0:
+                    _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
+                    examples.append(_example(UNLOGGED, op, effect))
+                elif p.type == "fail" and count:
+                    _report(findings, FAILED, p)
+                    examples.append(_example(FAILED, op, effect))
+                elif count > 1:
+                    _report(findings, TWICE, p)
+                    examples.append(_example(TWICE, op, effect))
+            if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
+                shown = self._workload.shown(op)
+                for effect in () if committed.issuperset(shown) else shown:
+                    if effect not in committed:
+                        _report(findings, UNCOMMITTED, p)
+                        examples.append(_example(UNCOMMITTED, op, effect))
+        return examples
+
+    def _early(self, findings: Findings, recorded: Recorded) -> None:
+        """Add the operations that were answered before a write that they made or showed could be on
+        any disk. That needs no failure which loses it."""
+        syncs = SlowSyncs(recorded)
+        if not syncs.faults:
+            return
+        due: dict[tuple[str, ...], tuple[int, Pair]] = {}
+        for p in recorded.pairs:
+            op = p.done if p.type == "ok" and p.done is not None else p.invoke
+            durable = syncs.durable(p.invoke.time)
+            if durable > p.invoke.time and p.type != "fail":
+                due |= dict.fromkeys(self._workload.effects(op), (durable, p))
+        for p in recorded.pairs:
+            if p.type != "ok" or p.done is None:
+                continue
+            effects = (*self._workload.effects(p.done), *self._workload.shown(p.done))
+            for durable, write in (due[effect] for effect in effects if effect in due):
+                if p.done.time < durable:
+                    _report(
+                        findings, EARLY, p, write, age_ms=(p.done.time - write.invoke.time) / 1e6,
+                        sync_ms=(durable - write.invoke.time) / 1e6,
+                    )  # fmt: skip
+                    break
+
+    def _split(
+        self, findings: Findings, recorded: Recorded, entries: Sequence[Sequence[tuple[str, ...]]]
+    ) -> list[dict[str, Any]]:
+        """Add the operations whose effects are not all in one entry; return them as `examples`."""
+        examples = []
+        place = {effect: n for n, effects in enumerate(entries) for effect in effects}
+        members = [set(effects) for effects in entries]
+        atomic = self._workload if isinstance(self._workload, Atomic) else None
+        for p in recorded.pairs:
+            op = p.done if p.type == "ok" and p.done is not None else p.invoke
+            effects = self._workload.effects(op)
+            found = {place[effect] for effect in effects if effect in place}
+            if atomic is not None and effects:
+                effects = [*effects, *atomic.beside(op)]
+            if len(effects) < 2 or p.type == "fail":
+                continue
+            if found and not any(members[n].issuperset(effects) for n in found):
+                _report(findings, SPLIT, p, entries=len(found))
+                examples.append(_example(SPLIT, op, [" ".join(effect) for effect in effects]))
+        return examples
+
+    @staticmethod
+    def _differing(digests: Digests, damaged: Container[str]) -> list[str]:
+        """`damaged`: the names of snapshots that a fault has damaged."""
+        wrong = {
+            node: f"has digest {digest[:8]}, but a replay of the log has {digests.replay[:8]}"
+            for node, digest in digests.nodes.items()
+            if digest != digests.replay
+        }
+        wrong |= {
+            name: f"has digest {own!s}, but a replay up to its position has {replay!s}"
+            for name, (own, replay) in digests.snapshots.items()
+            if own != replay and name not in damaged
+        }
+        wrong |= {
+            node: f"{wrong[node]}, and {why}"
+            for node, why in digests.hidden.items()
+            if node in wrong
+        }
+        problems = [f"{holder} {_unlike(holder, digests) or why}" for holder, why in wrong.items()]
+        if digests.differing:
+            problems.append(
+                f"the replicas of the transaction log differ: {'; '.join(digests.differing)}"
+            )
+        problems += digests.moved_wrong
+        return problems
+
+
+def _is_keyed(value: Any) -> bool:
+    """Return whether a value has its key before it."""
+    return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
+
+
+def _example(type: ViolationType, op: Op, effect: Sequence[str]) -> dict[str, Any]:
+    """Return an item of the evidence's `examples`, which programs read since release 0.1."""
+    return {"what": type.kind, "index": op.index, "effect": list(effect)}
+
+
+def _report(
+    findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
+) -> None:
+    """`write`: the operation whose effect the reply of `pair` shows."""
+    pairs = [pair] if write is None or write is pair else [write, pair]
+    findings.report(
+        type,
+        [(each, _did(each)) for each in pairs],
+        key=pair.invoke.value[0] if _is_keyed(pair.invoke.value) else None,
+        first=write,
+        wrong=pair,
+        noun=noun_of_key([pair.invoke.f]),
+        did=_did(pair),
+        **fields,
+    )
+
+
+def _did(pair: Pair) -> str:
+    """Return what an operation did: `wrote 3`."""
+    value = freeze(in_group(*pair.value) if _is_keyed(pair.value) else pair.value)
+    return action_text(Entry(pair.invoke.f, value, pair.type == "ok", pair.invoke.index, OPEN))
+
+
+def _unlike(holder: str, digests: Digests) -> str | None:
+    """Return which key a node or a snapshot has otherwise than the log, None if that is not
+    known."""
+    told = next((key for key in digests.keys if key.holder == holder), None)
+    if told is None:
+        return None
+    number = digests.unlike[holder]
+    among = "1 key," if number == 1 else f"{number} keys, such as"
+    return f"differs from a replay of the transaction log in {among} {_differs(told)}"
+
+
+def _differs(key: DifferentKey) -> str:
+    return f"{key.key}: it has {key.held}, but the log has {key.logged}"

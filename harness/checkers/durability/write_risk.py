@@ -1,0 +1,142 @@
+"""Which acknowledged writes a fault could have lost, according to a recorded history."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Container, Iterator, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from harness.checkers.durability.replica_lag import ReplicaLag
+from harness.history.events import Primaries
+from harness.history.recorded import Recorded
+
+# A write may be unreplicated if it was acknowledged this shortly before the primary stopped, or
+# before a sample first showed the replica to be behind.
+RISK_NS: Final = 10**9
+Terms = Sequence[tuple[int, str]]  # since when, in ns, which node was the primary of a shard
+
+
+class RiskWindow(NamedTuple):
+    """An interval in which acknowledged writes were at risk. Times are in ns.
+
+    Attributes:
+        node: The node that acknowledged the writes; None stands for every node.
+        visible_at: From when a read would show the loss.
+    """
+
+    node: str | None
+    start: int
+    end: int
+    visible_at: int
+
+
+class Failover(NamedTuple):
+    """A change of primary at a time in ns, and the writes that the new primary may lack."""
+
+    shard: str
+    old: str
+    new: str
+    time: int
+    windows: list[RiskWindow]
+
+
+def primary_terms(recorded: Recorded) -> dict[str, list[tuple[int, str]]]:
+    """Return the successive primaries of each shard; nothing if the history does not name them."""
+    terms: dict[str, list[tuple[int, str]]] = {}
+    for event in recorded.events.of(Primaries):
+        for since, shard, node in event.what.changes:
+            known = terms.setdefault(shard, [])
+            if node is not None and (not known or known[-1][1] != node):
+                known.append((since, node))
+    return terms
+
+
+def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
+    """Return the windows of all failovers, restarts of primaries and slot migrations.
+
+    Args:
+        recorded: The history.
+        reads: The kinds of operation that cannot write.
+    """
+    of_failovers = [window for each in failovers(recorded, reads) for window in each.windows]
+    return [*of_failovers, *_reloads(recorded)]
+
+
+def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
+    """Return the failovers by time. `reads`: the kinds of operation that cannot write."""
+    shards = primary_terms(recorded)
+    if all(len(terms) < 2 for terms in shards.values()):
+        return []
+    writes, lag, end = _WriteTimes(recorded, reads), ReplicaLag(recorded), recorded.ended_at + 1
+    found = []
+    for shard, terms in shards.items():
+        for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
+            again = next((at for at, node in terms[i + 2 :] if node == old), end)
+            start = min(lag.behind_since(new, old, since), writes.end_of(old, since)) - RISK_NS
+            windows = [
+                RiskWindow(node, max(start, first), until, since)
+                for node, first, until in _missed_terms(terms[: i + 1], new, again)
+            ]
+            found.append(Failover(shard, old, new, since, windows))
+    return sorted(found, key=lambda failover: failover.time)
+
+
+def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str, int, int]]:
+    """Yield (primary, start, end) for the terms since a replica was last the primary itself. A
+    replica that is cut off through several failovers lacks the writes of several primaries."""
+    for i in reversed(range(len(terms))):
+        since, node = terms[i]
+        if node == replica:
+            return
+        # A primary may acknowledge writes before its term is noted, during the previous term.
+        yield node, terms[i - 1][0] if i else 0, until
+        until = since
+
+
+def _reloads(recorded: Recorded) -> Iterator[RiskWindow]:
+    """Yield the windows of faults after which the data was loaded from a disk or from another
+    shard. These put every earlier write at risk."""
+    record, shards = recorded.record, primary_terms(recorded)
+    harms = record.asked.harms if record is not None and record.asked is not None else {}
+    for began, ended in recorded.events.faults():
+        harmed, did = harms.get(began.what.fault, ()) if began.happened else (), began.what.did
+        healed = began.time if ended is None else ended.ended or ended.time
+        if "slots" in harmed or ("memory" in harmed and not shards):
+            yield RiskWindow(None, 0, healed, began.time)
+        elif "memory" in harmed:
+            victims = did.get("nodes") or ([did["node"]] if did.get("node") else None)
+            for terms in shards.values():
+                nodes = [node for since, node in terms if since <= healed]
+                replaced = any(began.time < since <= healed for since, _ in terms)
+                if nodes and not replaced and (victims is None or nodes[-1] in victims):
+                    yield from (RiskWindow(node, 0, healed, began.time) for node in set(nodes))
+
+
+class _WriteTimes:
+    """When each node acknowledged writes, and when writes failed."""
+
+    def __init__(self, recorded: Recorded, reads: Container[str]) -> None:
+        self._acknowledged: dict[str | None, list[int]] = {}
+        self._failed: list[int] = []
+        for p in recorded.primary_pairs:
+            if p.invoke.f in reads:
+                continue
+            if p.type == "ok" and p.done is not None:
+                self._acknowledged.setdefault(p.done.node, []).append(p.done.time)
+            else:
+                self._failed.append(p.invoke.time)
+        for times in (self._failed, *self._acknowledged.values()):
+            times.sort()
+
+    def end_of(self, old: str, replaced_at: int) -> int:
+        """Return when a replaced primary stopped serving: at its last acknowledgement if writes
+        failed after that, else at the failover."""
+        times = self._acknowledged.get(old, [])
+        before = bisect_left(times, replaced_at)
+        if not before:
+            return replaced_at
+        last = times[before - 1]
+        tried = bisect_right(self._failed, last)
+        failed = tried < len(self._failed) and self._failed[tried] <= replaced_at
+        return last if failed else replaced_at

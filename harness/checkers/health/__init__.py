@@ -1,0 +1,1 @@
+"""Checkers for crashes, availability, recovery and latency."""

@@ -1,0 +1,220 @@
+"""The check `crashes`: no server fails an assertion, dies of a fatal signal, or refuses its data.
+
+A crash is a violation unless an injected fault may explain it; then the verdict is unknown. Other
+unexpected exits, such as a SIGKILL or a port conflict, prove nothing, and `coverage` reports them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.crash_reports import find_crashes
+from harness.history.events import (
+    Alarm,
+    Crashed,
+    CrashKind,
+    Ended,
+    Event,
+    FaultBegan,
+    FaultEnded,
+    ProcessEnded,
+)
+from harness.history.record import Asked
+from harness.history.recorded import Recorded
+from harness.history.sentences import listed
+from harness.violations import TYPES
+
+VIOLATIONS: Final[Mapping[CrashKind, str]] = {
+    "assertion": "assertion-failed",
+    "signal": "fatal-signal",
+    "data": "data-refused",
+}
+# An exit is recorded late: the server writes its crash report first, and hosts are polled.
+EXIT_DELAY_NS: Final = 2 * 10**9
+# The alarms of Redis and Valkey, which are all that earlier releases kept of a log.
+_ALARMS: Final[Mapping[str, CrashKind]] = {
+    "ASSERTION FAILED": "assertion",
+    "crashed by signal": "signal",
+}
+# A server may stop deliberately when its disk fails. A replica of Redis 7 does so with a panic,
+# "Replica was unable to write command to disk", at any time until it has saved again.
+_DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
+_OUT_OF_MEMORY: Final = "Out Of Memory allocating"
+
+
+class Crashes:
+    """The property that no process crashes, unless an injected fault permits it."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        findings, open_questions = Findings(recorded), list(_undescribed_exits(recorded))
+        for crash in crashes_of(recorded):
+            if why := explanation(crash, recorded):
+                shown = crash.quote or crash.cause
+                open_questions.append(f"{crash.process} crashed ({shown}), but {why}")
+                continue
+            findings.report(
+                TYPES[VIOLATIONS[crash.kind]], nodes=[crash.process], cause=crash.cause,
+                time=crash.until if crash.fatal else None, quote=crash.quote,
+            )  # fmt: skip
+        if findings:
+            return findings.verdict({"unproven": open_questions} if open_questions else {})
+        if open_questions:
+            return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(open_questions)))
+        exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
+        if exited:  # `coverage` has the details
+            why = (
+                f"{listed(list(dict.fromkeys(exited)))} exited unexpectedly, but neither the log "
+                "nor the exit code shows a crash, so the cause is unknown"
+            )
+            return Verdict(valid=UNKNOWN, why=why)
+        if recorded.record is None or recorded.record.environment.environment == "external":
+            why = (
+                "crashes cannot be detected, because the exit codes and logs of these servers are "
+                "not available"
+            )
+            return Verdict(valid=UNKNOWN, judged=False, why=why)
+        if not recorded.events.of(Ended):
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "the run ended before exit codes and logs were checked for crashes, so it is "
+                    "unknown whether a server crashed"
+                ),
+            )
+        return Verdict(valid=True, why="no server process crashed")
+
+
+def crashes_of(recorded: Recorded) -> list[Crashed]:
+    """Return the crashes of a run. Those of earlier releases are derived from exits and alarms."""
+    crashes = [event.what for event in recorded.events.of(Crashed)]
+    exits = [event.what for event in recorded.events.of(ProcessEnded)]
+    if crashes or any(each.at is not None for each in exits):
+        return crashes
+    alarms = [event.what for event in recorded.events.of(Alarm)]
+    for process in dict.fromkeys([e.process for e in exits] + [a.process for a in alarms]):
+        logged = " ".join(each.what for each in alarms if each.process == process)
+        if _OUT_OF_MEMORY in logged:
+            continue
+        found = [
+            Crashed(process=process, kind=kind, cause="an unrecorded cause", quote=text)
+            for text, kind in _ALARMS.items()
+            if repr(text) in logged
+        ]
+        by_exit = [
+            # The quoted line may be one of a later start, so only a refusal is taken from it.
+            crash
+            for each in exits
+            if each.process == process and each.code is not None
+            for line in [each.what.partition(": ")[2] if each.code == 1 else ""]
+            for crash in find_crashes(process, [line], code=each.code, exited=True, restarted=True)
+        ]
+        asserted = [each for each in found if each.kind == "assertion"]
+        # The time is not known, so any fault of the run may have preceded the crash.
+        crashes += [replace(each, fatal=False, after=0) for each in asserted or by_exit or found]
+    return crashes
+
+
+def reported_as_crashes(recorded: Recorded) -> set[int]:
+    """Return the indices of the exits and alarms that belong to violations of this check. Other
+    checks skip them, so that a run whose server recovers passes if a baseline lists
+    `crashes`."""
+    proven = [each for each in crashes_of(recorded) if explanation(each, recorded) is None]
+    crashed = {each.process for each in proven}
+    exits = {(each.process, each.until) for each in proven if each.fatal}
+    return {
+        *(e.index for e in recorded.events.of(Alarm) if e.what.process in crashed),
+        *(
+            e.index
+            for e in recorded.events.of(ProcessEnded)
+            if (e.what.process, e.what.at) in exits
+            or (e.what.at is None and e.what.process in crashed)
+        ),
+    }
+
+
+def explanation(crash: Crashed, recorded: Recorded) -> str | None:
+    """Return why a crash is no violation, as when an injected fault may have caused it; None if it
+    is one."""
+    if crash.kind == "data" and _has_served(crash, recorded):
+        return (
+            "this does not count as a failure to load its data, because it had already served "
+            "clients since it started"
+        )
+    for began, ended in recorded.events.faults():
+        skipped = began.what.skipped is not None  # a failed injection may have done its harm
+        if skipped or (crash.until is not None and began.time > crash.until):
+            continue
+        victims = _victims(began.what)
+        if victims and crash.process not in victims:
+            continue
+        if why := _permits(began, ended, crash, recorded):
+            return why
+    return None
+
+
+def _has_served(crash: Crashed, recorded: Recorded) -> bool:
+    """Return whether the start that ended in a crash had answered an operation. The log of a server
+    whose messages are not known does not show when it was ready."""
+    return crash.after is not None and any(
+        p.type == "ok" and p.done is not None and p.done.node == crash.process
+        for p in recorded.pairs
+        if crash.after < p.invoke.time < (crash.until or recorded.ended_at) and crash.fatal
+    )
+
+
+def _permits(
+    began: Event[FaultBegan], ended: Event[FaultEnded] | None, crash: Crashed, recorded: Recorded
+) -> str | None:
+    """Return why a fault that began before a crash, and hit its process, permits the crash."""
+    record, kind, did = recorded.record, began.what.fault, began.what.did
+    asked = (None if record is None else record.asked) or Asked()
+    is_command = record is not None and kind in record.spec.fault_commands
+    promise = None if is_command else asked.under.get(kind)
+    alters_data = is_command or {"disks", "memory"} <= set(asked.harms.get(kind, ()))
+    earliest = (crash.until if crash.fatal else crash.after) or 0
+    end = (ended.ended or ended.time) if ended else began.ended if began.error else None
+    active = end is None or earliest <= end + EXIT_DELAY_NS
+    may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
+    same_start = end is None or (crash.after or 0) <= end
+    gave_up = crash.kind == "assertion" and _DISK_ERROR.search(crash.quote)
+    # Without a line of the log, as in runs of earlier releases, an abort may be such a panic.
+    may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
+    if "fails" in did and same_start and (gave_up or may_have_given_up):
+        return f"a server may exit under {kind} faults when it cannot write"
+    if promise is None:
+        if may_have_loaded or (active and (alters_data or kind.startswith("clock-"))):
+            return f"the target does not specify its behavior under {kind} faults"
+    elif not promise.binds:
+        if may_have_loaded or not alters_data:
+            return f"the target guarantees nothing under {kind} faults"
+    elif crash.kind == "data" and ("file" in did or ("fails" in did and active)):
+        return f"a server may refuse to load its data under {kind} faults"
+    return None
+
+
+def _victims(fault: FaultBegan) -> list[str]:
+    """Return the processes whose disks a fault has acted on; none if it may affect any process."""
+    did = fault.did
+    if "fails" in did:
+        return [str(did.get("node"))]
+    return [str(node) for node in did.get("nodes", ())] if fault.fault.startswith("power") else []
+
+
+def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
+    """Yield the exits on a failing disk of a target that does not say whether it may exit then."""
+    asked = None if recorded.record is None else recorded.record.asked
+    for _, ended in recorded.events.faults():
+        if asked is None or ended is None or not ended.what.effect.get("gave_up"):
+            continue
+        if ended.what.fault not in asked.under:
+            yield (
+                f"{ended.what.effect.get('node')} exited under {ended.what.fault}, and the target "
+                "does not specify whether a server may exit under that fault, so the verdict is "
+                "unknown"
+            )

@@ -1,0 +1,363 @@
+"""Check of a history file against a model, an isolation level or a model of consistency:
+`harness check --model`."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers import consistency, convergence
+from harness.checkers.budget import Meter, Spent, limited
+from harness.checkers.consistency import Consistency, operations
+from harness.checkers.consistency.checker import RepeatedSessions
+from harness.checkers.history_files import initial_values, named_models
+from harness.checkers.history_files.loading import Reading, Subject
+from harness.checkers.history_files.misfits import UNFIT, Misfit, first_misfit
+from harness.checkers.isolation import LEVELS
+from harness.checkers.isolation.checker import STRICT, Levels
+from harness.checkers.isolation.observed import (
+    Repeated,
+    Transaction,
+    told,
+)
+from harness.checkers.isolation.repeats import RepeatedLevels, made_unique
+from harness.checkers.isolation.table import Table
+from harness.checkers.linearizability.checker import NOT_EXTRACTED, check_columns
+from harness.checkers.linearizability.outcome import Budget, budget_of
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.checkers.witness import has_unwritten_value, witnesses
+from harness.errors import HistoryError, UsageError
+from harness.formats.layout import Alternative
+from harness.formats.names import READS
+from harness.formats.records import mapping_hint
+from harness.history.columns import freeze, split
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.models import Model
+from harness.models.initial import PerKey
+from harness.native import _core
+
+__all__ = ["Checked", "Reading", "Subject", "check_file", "explanation_lines"]
+
+MAX_ALTERNATIVES: Final = 12  # ways to read a file that are checked; each costs a whole check
+UNBOUNDED: Final = 1 << 60  # configurations
+HINT_OPERATIONS: Final = 5_000  # searched for reads of initial values, to choose a hint
+
+
+@dataclass(frozen=True)
+class Checked:
+    """A history that was checked, its verdict, and the warnings of the reader. `operations`: their
+    number, None if the history could not be read within the budget. `subject`: the file."""
+
+    recorded: Recorded
+    verdict: Verdict
+    warnings: Sequence[str]
+    operations: int | None = None
+    subject: Subject | None = None
+
+
+def check_file(path: Path, how: Reading) -> Checked:
+    """Check a history file, or the history in a run's folder. Raises `UsageError`."""
+    return judged(Subject(path, how), _verdict)
+
+
+def judged(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
+    """Return the verdict of `judge` on a file. It is unknown if another plausible way to read the
+    file gives another verdict. Raises `UsageError`."""
+    try:
+        checked = _checked(subject, judge)
+    except UsageError as e:
+        hint = mapping_hint(subject.known_layout.unrecognized)
+        raise UsageError(f"{e}{hint}" if hint not in str(e) else str(e)) from e
+    verdict, layout = checked.verdict, subject.known_layout
+    if verdict.valid == UNKNOWN:
+        verdict.why += mapping_hint(layout.unrecognized)
+        return checked
+    relevant = [its for its in layout.alternatives if its.affects_valid or not verdict.valid]
+    reason = layout.unproven if verdict.valid is False else None
+    if verdict.valid and layout.unchecked:
+        reason = (
+            "no violation was found, but parts of the history were not checked: "
+            f"{', '.join(layout.unchecked)}"
+        )
+    for tried, alternative in enumerate(relevant):
+        if reason is None and (
+            tried >= MAX_ALTERNATIVES or _differs(subject, judge, alternative, verdict)
+        ):
+            reason = alternative.reason
+    if reason is None:
+        return checked
+    return dataclasses.replace(
+        checked, verdict=Verdict(valid=UNKNOWN, why=f"not decided: {reason}")
+    )
+
+
+def _differs(
+    subject: Subject, judge: Callable[[Subject], Verdict], other: Alternative, verdict: Verdict
+) -> bool:
+    """Return whether reading a file in another way changes its verdict."""
+    if not subject.can_be_read_again:
+        return True
+    how = dataclasses.replace(subject.how, options=subject.how.options + other.options)
+    try:
+        found = _checked(Subject(subject.file, how), judge).verdict
+    except UsageError:
+        return other.is_likely
+    return found.valid != verdict.valid
+
+
+def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
+    how, file = subject.how, subject.file
+    recorded, count, unused = subject.recorded, None, []
+    try:
+        unused = _unused_keys(subject)
+        verdict = judge(subject)
+        subject.require_written_values()
+        count = subject.operations(verdict)
+        verdict = _without_observations(subject, verdict) or verdict
+    except (Spent, MemoryError) as e:
+        spent = (
+            f"the checker exceeded its {e} budget"
+            if isinstance(e, Spent)
+            else "the checker ran out of memory"
+        )
+        verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
+        recorded = Recorded(History())  # it is not read again for a report
+    except HistoryError as e:
+        raise UsageError(str(e)) from e
+    except RecursionError:
+        raise UsageError(f"{file}: a value is nested too deeply") from None
+    except UNFIT as e:
+        if isinstance(e, _core.Unusual) and subject.scanned is not None:
+            subject.scanned = None  # the scanner gave up late, when an operation was decoded
+            return _checked(subject, judge)
+        found = misfit(subject, how.model)
+        why = e if found is None else found.why
+        hint = (
+            "; to map an operation name to a supported one, pass --operation WORD=OPERATION"
+            if " supports " in str(why)
+            else ""
+        )
+        raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e
+    return Checked(recorded, verdict, [*subject.warnings, *unused], count, subject)
+
+
+def _without_observations(subject: Subject, verdict: Verdict) -> Verdict | None:
+    """Return the verdict unknown if no read observed a value. A single read of nil still proves a
+    lost write. If there are several reads and all are empty, their values are probably missing."""
+    if verdict.valid == UNKNOWN or subject.has_observation:
+        return None
+    reads = sum(p.type == "ok" and p.invoke.f.lower() in READS for p in subject.pairs)
+    if verdict.valid is False and reads < 2:
+        return None
+    if subject.how.model == "counter" and [*subject.names] == ["add"]:
+        # Jepsen's and elle-cli's counter checkers accept such a history, and so did our releases.
+        subject.warnings.append(
+            f"{subject.file}: the history never reads the counter, so its value cannot be checked"
+        )
+        return None
+    why = "not decided: no read returned a value, so there is nothing to check"
+    if reads and not subject.how.nil_is_a_value:
+        why += "; pass --nil-is-a-value if the reads really returned nil"
+    return Verdict(valid=UNKNOWN, why=why)
+
+
+def _verdict(subject: Subject) -> Verdict:
+    model = subject.how.model
+    with limited(subject.how.seconds, subject.bytes) as meter:
+        verdict = check_model(subject, model, meter)
+    verdict.why += initial_hint(subject, model, verdict)
+    return verdict
+
+
+def _unused_keys(subject: Subject) -> list[str]:
+    """Return warnings about keys that have an initial value but no operation. Raises `UsageError`
+    if the history has no keys."""
+    if not isinstance(subject.initial, PerKey):
+        return []
+    if subject.of_transactions:
+        keys = [key for t in subject.transactions() for _, key, _ in t.steps]
+    elif subject.keyed:
+        keys = [freeze(split(p.invoke, p.value)[0]) for p in subject.pairs if p.value is not None]
+    else:
+        raise UsageError(
+            f"{subject.file}: --initial-per-key requires a history with keys; pass --initial "
+            "instead, or add --independent if the values are [key, value] pairs"
+        )
+    return initial_values.unused_keys_warnings(subject.initial, keys)
+
+
+def initial_hint(subject: Subject, model: str, verdict: Verdict) -> str:
+    """Return a clause about initial values if a value was read that nobody wrote, else nothing."""
+    if not has_unwritten_value(verdict.evidence) or subject.has_rows or model in convergence.MODELS:
+        return ""
+    if not is_weak(model) and not named_models.takes_initial(model):
+        return ""
+    first: Sequence[Transaction] = ()
+    with suppress(*UNFIT):  # the operations of most sequential models are not transactions
+        first = subject.transactions(HINT_OPERATIONS)
+    return initial_values.hint(subject.initial, verdict.evidence, first)
+
+
+def is_weak(model: str) -> bool:
+    """Return whether a name is that of an isolation level or a model of consistency."""
+    return model in LEVELS or model in consistency.MODELS or model in convergence.MODELS
+
+
+def check_model(subject: Subject, model: str, meter: Meter) -> Verdict:
+    """Return the verdict on one model. Raises `UsageError`, and UNFIT for operations that it does
+    not have."""
+    timeless = [*(name for name, level in LEVELS.items() if not level.timed), *consistency.MODELS]
+    if not subject.form.timed and model not in timeless:
+        raise UsageError(
+            f"{subject.file}: model {model} needs the real-time order of operations, which the "
+            "file does not record; add start and end fields or a type field that marks "
+            f"invocations, or set --model to one of {', '.join(dict.fromkeys(timeless))}"
+        )
+    if model in convergence.MODELS:
+        pairs = subject.recorded.primary_pairs if subject.ours else subject.pairs
+        return convergence.check(pairs, model, final_reads=subject.final_reads,
+                                 keyed=subject.keyed, initial=subject.initial)  # fmt: skip
+    if not is_weak(model):
+        return _linearizable(subject, model, meter)
+    try:
+        return _weak(subject, model)
+    except Repeated as e:
+        return _with_repeats(subject, model, meter, str(e))
+
+
+def _weak(subject: Subject, model: str, repeated: str = "") -> Verdict:
+    """Return the verdict on an isolation level or a model of consistency. `causal` and others are
+    names of both: of levels for transactions, of models for single operations. `repeated`: names a
+    value that is written more than once, if there is one."""
+    timed, initial = subject.form.timed, subject.initial
+    if subject.of_transactions:
+        level = consistency.checker.LEVELS.get(model, model)
+        if level in LEVELS:
+            found = levels_of(subject, repeated).verdict(level)
+            if model in consistency.MODELS:
+                found.why += (
+                    f"; checked as the isolation level {level}, because the operations are "
+                    "transactions"
+                )
+            return found
+    if model in consistency.MODELS:
+        recorded, keyed = subject.recorded, subject.keyed
+        claim = Consistency(model, keyed=keyed, initial=initial)
+        if not repeated:
+            return claim.check(recorded)
+        return claim.verdict(
+            RepeatedSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
+        )
+    if not subject.of_steps:
+        return levels_of(subject, repeated).verdict(model)  # which says what is wrong
+    if repeated:
+        unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
+        found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
+    else:
+        found = Levels(subject.transactions(), initial, timed=timed).verdict(model)
+    found.why += "; each operation was treated as a transaction"
+    return found
+
+
+def levels_of(subject: Subject, repeated: str = "") -> Levels:
+    """Return the judge of the transactions of a history. `repeated`: see `_weak`. Raises ValueError
+    as `Levels` does."""
+    grouped, timed = bool(subject.how.independent), subject.form.timed
+    if repeated:
+        unique = made_unique(subject.transactions(), subject.initial)
+        return RepeatedLevels(unique, subject.initial, timed=timed, why=repeated)
+    core = None
+    if subject.scanned is not None and not isinstance(subject.initial, PerKey):
+        core = subject.scanned.transactions(
+            grouped=grouped, timed=timed, initial=subject.how.initial
+        )
+    pairs = subject.recorded.pairs if core is None else subject.pairs
+    return Levels(pairs, subject.initial, grouped=grouped, timed=timed, core=core)
+
+
+def _with_repeats(subject: Subject, model: str, meter: Meter, why: str) -> Verdict:
+    """Return the verdict on a history in which values repeat. `why`: what repeats."""
+    stronger = _by_stronger(subject, meter) if subject.form.timed else None
+    if stronger is not None and stronger.valid is True:
+        return replace(stronger, why=f"{stronger.why}, so they satisfy {model}")
+    found = _weak(subject, model, why)
+    if found.valid == UNKNOWN and model == STRICT and stronger and stronger.valid is False:
+        return stronger  # this level is linearizability
+    return found
+
+
+def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
+    """Return whether a history is linearizable, which implies all weaker models and needs no unique
+    values. None: no sequential model fits, or half of the remaining time was not enough."""
+    stronger = "transactions"
+    if not subject.of_transactions:
+        stronger = "list" if "append" in subject.names else "cas-register"
+    left = meter.seconds_left()
+    try:
+        with limited(None if left is None else left / 2, subject.bytes) as half:
+            if subject.has_rows:
+                return _searched(subject, Table(subject.initial), half)
+            return _linearizable(subject, stronger, half)
+    except (Spent, *UNFIT):
+        return None
+
+
+def _linearizable(subject: Subject, model: str, meter: Meter) -> Verdict:
+    made = named_models.model(
+        model, subject.initial, [*LEVELS, *consistency.MODELS, *convergence.MODELS]
+    )
+    verdict = _searched(subject, made, meter, model)
+    if verdict.why.endswith(NOT_EXTRACTED) and (found := misfit(subject, model)):
+        raise ValueError(found.why)  # a value of the wrong type is more likely a recording error
+    return verdict
+
+
+def _searched(subject: Subject, model: Model, meter: Meter, name: str = "") -> Verdict:
+    """`name`: of the model, to create one for each key that has an initial value of its own."""
+    columns, pairs = subject.columns()
+    budget = _budget(subject.how, len(columns), meter)
+    keys = columns.keys if isinstance(subject.initial, PerKey) else ()
+    models = [named_models.model(name, subject.initial, key=key) for key in keys]
+    return check_columns(columns, model, pairs, budget, models=models)
+
+
+def _budget(how: Reading, operations: int, meter: Meter) -> Budget:
+    budget = replace(budget_of(operations), meter=meter)
+    if how.seconds is not None:  # a limit on time replaces that on configurations
+        budget = replace(budget, configurations=UNBOUNDED)
+    if how.memory_mb is not None:
+        budget = replace(budget, bytes=how.memory_mb << 20)
+    return budget
+
+
+def misfit(subject: Subject, model: str, most: int | None = None) -> Misfit | None:
+    """Return the first operation that a model can't take. `most`: how many to try, each alone;
+    None: examine all of them thoroughly."""
+    if is_weak(model):
+        return None  # their errors name the operation
+    try:
+        made = named_models.model(model, subject.initial)
+    except UNFIT as e:
+        return Misfit(
+            -1,
+            f"--initial {told(freeze(subject.how.initial))} is not a valid initial value for this "
+            f"model: {e}",
+        )
+    return first_misfit(subject.pairs[:most], made, keyed=subject.keyed, thorough=most is None)
+
+
+def explanation_lines(verdict: Verdict) -> list[str]:
+    """Return lines that describe the first witness of a verdict, if it has one."""
+    witness = next(iter(witnesses(verdict.evidence)), None)
+    if witness is None:
+        return []
+    prefixes = [f"longest linearizable prefix: {order.words}" for order in witness.orders]
+    fewer = [] if witness.minimal else ["this counterexample may not be minimal"]
+    return [*witness.words, *fewer, *prefixes]

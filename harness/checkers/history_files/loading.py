@@ -1,0 +1,359 @@
+"""A history file that is to be checked, read on demand in the fastest way that is correct."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final
+
+from harness import formats
+from harness.checkers import consistency
+from harness.checkers.consistency import operations
+from harness.checkers.history_files import evidence, synonyms
+from harness.checkers.isolation import LEVELS
+from harness.checkers.isolation.observed import ROWS, STEPS, Transaction, transaction
+from harness.checkers.verdict import Verdict
+from harness.errors import UsageError
+from harness.formats import Format, columns_file, layout
+from harness.formats.answers import WRITING
+from harness.formats.layout import NO_OPTIONS, FieldOptions, Layout
+from harness.formats.own import is_in_run
+from harness.formats.scanned import Events, Scanned, scan
+from harness.formats.text import head
+from harness.history.columns import Columns, freeze
+from harness.history.compressed import content
+from harness.history.operations import History, Op, Pair
+from harness.history.recorded import Recorded
+from harness.models.initial import PerKey
+from harness.native import _core
+
+KEPT_FROM: Final = 100_000  # operations from which columns are cached; others need no cache
+SAMPLE_OPERATIONS: Final = 2_000  # from which the processes of a file are taken
+
+
+@dataclass(frozen=True, kw_only=True)
+class Reading:
+    """How a file is read and checked. `model`: the name of a model, of an isolation level or of a
+    model of consistency. `independent`: whether values are [key, value]; None: detected from the
+    values. `observe_differed`: a cas that failed without an error observed another value.
+    `initial`: the first value of each object, None for that of the model. `seconds`, `memory_mb`:
+    the budget; None: the default. `initial_per_key`: the first values of some keys, which override
+    `initial`. `options`: the user's names for fields, operations and outcomes. `merge`: other
+    files that are parts of the same history."""
+
+    model: str
+    independent: bool | None = None
+    format_name: str | None = None
+    nil_is_a_value: bool = False
+    observe_differed: bool = False
+    initial: Any = None
+    initial_per_key: Mapping[Any, Any] | None = None
+    seconds: float | None = None
+    memory_mb: int | None = None
+    options: FieldOptions = NO_OPTIONS
+    merge: Sequence[Path] = ()
+
+
+# A value [group, steps], in JSON or EDN. It must be known before the file is read.
+_GROUPED: Final = re.compile(
+    r"""(?:"value"\s*:|:value)\s*\[\s*[\w":-]+[,\s]+\[\s*\[\s*[":]"""
+    r"""(?:r|w|append|delete|select)["\s]"""
+)
+
+
+class Subject:
+    """The history in a file, which is read on demand. `ours`: it is of a run of the harness."""
+
+    def __init__(self, path: Path, how: Reading) -> None:
+        self.file = path / "history.jsonl" if path.is_dir() else path
+        self._files = [self.file, *how.merge]
+        self._formats = [formats.detect(file, how.format_name) for file in self._files]
+        grouped = how.independent is None and _GROUPED.search(head(self.file))
+        self.how = dataclasses.replace(how, independent=True) if grouped else how
+        self.ours = is_in_run(self.file)
+        # Empty until the file has been scanned, read, or found in the cache.
+        self.known_layout = Layout()
+        self._was_read = self._was_translated = False
+        self.recorded = Recorded(self._history)
+
+    def _history(self) -> History:
+        how = self.how
+        reading = layout.Reading(how.nil_is_a_value, bool(how.independent), how.options)
+        history, self.known_layout = formats.read_files(self._files, self._formats, reading)
+        self._was_read = True
+        keyed = self.known_layout.keyed or reading.independent
+        values = (op.value for op in history if op.f == "set" and op.value is not None)
+        has_lists = any(type(evidence.without_key(v, keyed=keyed)) is list for v in values)
+        new_names = self._translations({op.f for op in history}, has_lists=has_lists)
+        if new_names:
+            synonyms.translate(history, new_names, keyed=keyed)
+            self._was_translated = True
+            renamed = ", ".join(f"{old} as {new}" for old, new in sorted(new_names.items()))
+            self.known_layout.notes.append(f"{self.file}: interpreting the operation {renamed}")
+        return history
+
+    def _translations(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
+        model = self.how.model
+        if model in LEVELS or model in consistency.MODELS or model == "cas-register":
+            model = "register"
+        return {} if self.ours else synonyms.translations(names, model, has_lists=has_lists)
+
+    @property
+    def layout(self) -> Layout:
+        """What the reader found out about the file."""
+        if not self._was_read and self.scanned is None and self._cached is None:
+            _ = self.recorded.history
+        return self.known_layout
+
+    @property
+    def form(self) -> Format:
+        """The format, with `keyed` and `timed` as they are in this file."""
+        return self._formats[0]._replace(keyed=self.layout.keyed, timed=self.layout.timed)
+
+    @property
+    def warnings(self) -> list[str]:
+        return self.known_layout.warnings
+
+    @property
+    def can_be_read_again(self) -> bool:
+        """False for a pipe."""
+        return all(file.is_file() for file in self._files)
+
+    @property
+    def _is_only_cached(self) -> bool:
+        return not self._was_read and self.__dict__.get("_cached") is not None
+
+    def operations(self, verdict: Verdict) -> int | None:
+        """Return the number of operations; that of the verdict if the history need not be read."""
+        if self._was_read or self.__dict__.get("scanned") is not None:
+            return len(self.pairs)
+        return verdict.evidence.get("operations")
+
+    @property
+    def processes(self) -> frozenset[str]:
+        """The processes of the first operations; none unless the file has been read already."""
+        if not self._was_read and self.__dict__.get("scanned") is None:
+            return frozenset()
+        try:
+            return frozenset(str(pair.invoke.process) for pair in self.pairs[:SAMPLE_OPERATIONS])
+        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+            return frozenset()
+
+    @cached_property
+    def scanned(self) -> Scanned | None:
+        """The operations, if the file is ordinary enough for the native core to scan it."""
+        how, dialect = self.how, self._formats[0].dialect
+        if self._was_read or dialect is None or how.observe_differed or how.options or how.merge:
+            return None
+        if not self.can_be_read_again:
+            return None  # the scanner may give up after it has consumed the pipe
+        drops_nil = not dialect.own and not how.nil_is_a_value
+        found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
+        if found is None or self._translations(found.names, has_lists=False):
+            return None
+        try:
+            its_layout = Layout() if self.ours else found.layout(self.file)
+        except _core.Unusual:  # a value is nested too deeply for the scanner to decode it
+            return None
+        if its_layout is None:
+            return None
+        self.known_layout = its_layout
+        return found
+
+    # --- columns, and their cache
+
+    def columns(self) -> tuple[Columns, Callable[[], Mapping[int, Pair]]]:
+        """Return the columns of the history, and a function that returns its pairs by the index of
+        their invocation."""
+        how, recorded, scanned = self.how, self.recorded, self.scanned
+        if isinstance(scanned, Events):
+            found = scanned.columns(keyed=self.keyed, primary=self.ours)
+            if found is not None:
+                return found, lambda: scanned.by_index
+        columns = self._cached
+        if columns is None:
+            columns = recorded.columns(
+                independent=self.keyed, primary=self.ours, observe_differed=how.observe_differed
+            )
+            if len(columns) >= KEPT_FROM and self._is_cacheable:
+                columns_file.save(self.file, self._cache_key, columns, self.layout)
+        return columns, lambda: recorded.by_index
+
+    @property
+    def _cache_key(self) -> list[Any]:
+        how = self.how
+        return [self._formats[0].about, str(self.file), self.ours, how.independent,
+                how.nil_is_a_value, how.observe_differed, repr(how.options)]  # fmt: skip
+
+    @property
+    def _is_cacheable(self) -> bool:
+        """Whether the columns suffice for a later verdict, with any sequential model."""
+        if self.how.merge or self._was_translated or not self.can_be_read_again:
+            return False
+        if self.warnings or self._has_own_model:
+            return False  # with a user's model, the evidence has not been examined
+        self.require_written_values()
+        return self.has_observation
+
+    @cached_property
+    def _cached(self) -> Columns | None:
+        if self.how.merge or not self.can_be_read_again:
+            return None
+        found = columns_file.load(self.file, self._cache_key)
+        if found is None or self._translations(found[0].names, has_lists=False):
+            return None
+        columns, self.known_layout = found
+        return columns
+
+    # --- evidence
+
+    @property
+    def _has_own_model(self) -> bool:
+        """Whether the model is the user's, whose operations may mean anything."""
+        return ":" in self.how.model
+
+    def require_written_values(self) -> None:
+        """Raise `UsageError` if the history has writes, but none of them has a value."""
+        if self.ours or self._has_own_model or self._is_only_cached:
+            return
+        if not any(f.lower() in WRITING or f.startswith("txn") for f in self.names):
+            return
+        write = evidence.write_without_value(self.pairs, keyed=self._is_known_keyed)
+        if write is not None:
+            raise UsageError(
+                f"{self.file}: no {write.invoke.f} operation has a value; rename the field that "
+                "holds the values to `value`, or pass --field NAME=value"
+            )
+
+    @property
+    def has_observation(self) -> bool:
+        """Whether some completed operation could have revealed a violation."""
+        if self._has_own_model or self._is_only_cached:
+            return True
+        nil_counts = self.ours or self.how.nil_is_a_value
+        keyed = self.ours or self._is_known_keyed
+        return evidence.has_observation(self.pairs, keyed=keyed, nil_counts=nil_counts)
+
+    @property
+    def _is_known_keyed(self) -> bool:
+        return self.layout.keyed or bool(self.how.independent)
+
+    # --- operations
+
+    @property
+    def pairs(self) -> Sequence[Pair]:
+        """The operations of clients, in the order of their invocations."""
+        return self.recorded.pairs if self.scanned is None else self.scanned
+
+    @property
+    def final_reads(self) -> frozenset[int]:
+        """The invocation indices of the operations that the file marks as final."""
+        return self.layout.final_reads
+
+    @property
+    def bytes(self) -> int | None:
+        """The memory that the check may take."""
+        return None if self.how.memory_mb is None else self.how.memory_mb << 20
+
+    @cached_property
+    def initial(self) -> Any:
+        """The first value of every object, or a `PerKey`."""
+        default, listed = freeze(self.how.initial), self.how.initial_per_key
+        return PerKey(listed, default) if listed else default
+
+    def transactions(self, limit: int | None = None) -> list[Transaction]:
+        """Return the first operations as transactions. Raises ValueError for malformed steps."""
+        if self.of_steps:
+            return operations.transactions(self.pairs[:limit], keyed=self.keyed)
+        return [transaction(p, grouped=bool(self.how.independent)) for p in self.pairs[:limit]]
+
+    @cached_property
+    def of_transactions(self) -> bool:
+        """Whether the operations are lists of steps."""
+        grouped = bool(self.how.independent)
+        if self.scanned is not None:
+            named = any(f.startswith("txn") for f in self.names)
+            return named or self.scanned.has_transactions(grouped=grouped)
+        return any(
+            p.invoke.f.startswith("txn") or _is_steps(p.value, grouped) for p in self.recorded.pairs
+        )
+
+    @cached_property
+    def has_rows(self) -> bool:
+        """Whether transactions delete keys or select them."""
+        if not self.of_transactions:
+            return False
+        if self.scanned is not None and self.file.is_file():
+            # Searching the text is much faster than decoding every operation. A JSON escape could
+            # spell either word.
+            text = content(self.file)
+            if not any(word.encode() in text for word in (*ROWS, "\\u")):
+                return False
+        grouped = bool(self.how.independent)
+        values = (p.value[1] if grouped else p.value for p in self.pairs if p.value)
+        return any(step[0] in ROWS for steps in values for step in steps or ())
+
+    @property
+    def of_steps(self) -> bool:
+        """Whether each operation is one step of a transaction, or a compare-and-set."""
+        return not self.of_transactions and all(
+            f in PLAIN or f.startswith("cas") for f in self.names
+        )
+
+    @cached_property
+    def names(self) -> Collection[str]:
+        """The kinds of operations."""
+        if self.scanned is not None:
+            return self.scanned.names
+        return dict.fromkeys(p.invoke.f for p in self.recorded.pairs)
+
+    @cached_property
+    def keyed(self) -> bool:
+        """Whether values are [key, value]: as given, else detected. Raises `UsageError` where that
+        is ambiguous."""
+        given, keyed_format = self.how.independent, self.form.keyed
+        bare = any(not f.startswith(("cas", "txn")) for f in self.names)  # not pairs by itself
+        if given is None and self._may_be_keyed and (self.ours or bare or keyed_format):
+            if not self.ours and not keyed_format:
+                raise UsageError(
+                    f"{self.file}: every value is a pair, which is ambiguous; pass --independent "
+                    "if the pairs are [key, value], or --no-independent if they are plain values"
+                )
+            return True
+        return bool(given)
+
+    @property
+    def _may_be_keyed(self) -> bool:
+        if self.scanned is not None:
+            return bool(self.scanned) and self.scanned.is_keyed
+        pairs = self.recorded.pairs
+        return bool(pairs) and all(is_pair(_with_pair_of_cas(p.invoke)) for p in pairs)
+
+
+PLAIN: Final = frozenset({"read", "write", "append"})
+
+
+def _is_steps(value: Any, grouped: bool) -> bool:
+    steps = value[1] if grouped and is_pair(value) else value
+    return (
+        isinstance(steps, list)
+        and bool(steps)
+        and all(
+            isinstance(step, list) and bool(step) and step[0] in (*STEPS, *ROWS) for step in steps
+        )
+    )
+
+
+def _with_pair_of_cas(op: Op) -> Any:
+    """Return the value of an operation, with [key, old, new] as [key, [old, new]]."""
+    is_flat = op.f == "cas" and isinstance(op.value, list) and len(op.value) == 3
+    return [op.value[0], op.value[1:]] if is_flat else op.value
+
+
+def is_pair(value: object) -> bool:
+    """Return whether a value may be [key, value]."""
+    return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)

@@ -1,0 +1,1 @@
+"""Checkers for replica reads, replica divergence and split brain."""

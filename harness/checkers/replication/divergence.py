@@ -1,0 +1,100 @@
+"""All copies the same: what primary and replicas hold when nothing is written any more."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from harness.checkers.datatypes.expiry import RELATIVE
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import TrafficSeen
+from harness.history.events import Compared
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted, replicas_match
+from harness.violations import TYPES
+
+DIFFER = TYPES["replica-diverged"]
+
+
+class SameCopies:
+    """The claim that every replica holds what the primary holds of the run's keys, once it has
+    reached the offset that the primary had after the last write."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        shards = recorded.events.of(Compared)
+        if not shards:
+            compares = recorded.record is not None and recorded.record.compares
+            why = (
+                "replicas were not compared with the primary at the end of the run, so it is "
+                "unknown whether their data matches"
+                if compares
+                else ("this run does not compare the data of the replicas with that of the primary")
+            )
+            return Verdict(valid=UNKNOWN, judged=compares, why=why)
+        findings = Findings(recorded)
+        for event in shards:
+            found = event.what
+            for each in found.differences:
+                nodes = [each.node, each.primary]
+                findings.report(DIFFER, key=each.key, nodes=nodes, time=event.time, difference=each)
+            findings.count(DIFFER, found.count - len(found.differences))
+        held = sum(event.what.held for event in shards)
+        replicas = sorted({name for event in shards for name in event.what.replicas})
+        evidence: dict[str, Any] = {
+            "keys": sum(event.what.keys for event in shards),
+            "held": held,
+            "replicas": replicas,
+            "looks": max(event.what.looks for event in shards),
+        }
+        if findings:
+            return findings.verdict(evidence)
+        errors = [event.what.error for event in shards if event.what.error is not None]
+        if errors:
+            return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
+        if not replicas and any(event.what.gone for event in shards):
+            why = "no replica was left to compare with the primary at the end of the run"
+            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
+        if not held:
+            why = (
+                "the primary had none of this run's keys at the end, so comparing it with its "
+                "replicas proves nothing"
+            )
+            tidied = bool(recorded.events.of(TrafficSeen))  # an application may leave nothing
+            return Verdict(valid=UNKNOWN, judged=not tidied, why=why, evidence=evidence)
+        why = (
+            f"{replicas_match(replicas)} the primary on {counted(held, 'key')}, including expiry "
+            "times"
+        )
+        late = sum(event.what.late for event in shards)
+        if late:
+            longest = max(event.what.late_ms for event in shards) / 1000
+            why += (
+                f"; {counted(late, 'key expires', 'keys expire')} up to {longest:.1f} s later on a "
+                f"replica: {RELATIVE}"
+            )
+        return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
+
+
+class SameConsumers:
+    """Measures whether replicas know the consumers that groups of streams have at the primary. Many
+    versions do not replicate one that has been given nothing (redis 7140 and 14963); it is created
+    again when it reads, so this is no loss."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        shards = [event.what for event in recorded.events.of(Compared)]
+        groups, count = (sum(s.groups for s in shards), sum(s.consumers_count for s in shards))
+        evidence = {"groups": groups, "differing": count}
+        if not count:
+            why = (
+                "replicas list the same consumers as the primary in "
+                f"{counted(groups, 'consumer group')}"
+            )
+            return Verdict(valid=True, judged=False, why=why, evidence=evidence)
+        why = (
+            f"in {counted(count, 'case')}, a replica lists different consumers for a stream than "
+            "the primary does"
+        )
+        for told in [each for shard in shards for each in shard.consumers][:1]:
+            why += f": key {told.key}: {told.node} lists {told.at_node}, but "
+            why += f"the primary {told.primary} lists {told.at_primary}"
+        return Verdict(valid=False, judged=False, why=why, evidence=evidence)

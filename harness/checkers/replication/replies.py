@@ -1,0 +1,91 @@
+"""Replies of the right kind, and by the right node."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from harness.checkers.findings import Findings
+from harness.checkers.scope import omitted_operations
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.history.wording import plain
+from harness.violations import TYPES
+
+KIND = TYPES["wrong-reply-type"]
+DEMOTED = TYPES["answered-by-replica"]
+
+
+class RepliesOfTheRightKind:
+    """The claim that every reply is of the kind and in the range of its command's: OK for SET, 0 or
+    1 for SADD, the text of the ping for PING."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        findings = Findings(recorded)
+        judged = sum(omitted_operations(recorded).values())
+        for p in recorded.pairs:
+            if p.done is None:
+                continue
+            judged += p.type == "ok"
+            if p.done.is_wrong_reply:
+                assert p.done.error is not None
+                rows = [(p, f"{p.invoke.f} {plain(p.invoke.value)}")]
+                findings.report(KIND, rows, wrong=p, problem=p.done.error.partition(": ")[2])
+        evidence: dict[str, Any] = {"replies": judged}
+        if findings:
+            return findings.verdict(evidence)
+        if not judged:
+            return Verdict(
+                valid=UNKNOWN,
+                why="no operation received a reply, so there was nothing to check",
+                evidence=evidence,
+            )
+        return Verdict(
+            valid=True,
+            why=f"{counted(judged, 'operation')} received replies of the expected type",
+            evidence=evidence,
+        )
+
+
+class AnsweredByReplica:
+    """Finds operations that were sent to a node as the primary, and that it answered as a replica,
+    by what nodes say of themselves.
+
+    Where the target promises that such nodes refuse, this is a claim. Elsewhere it is measured: the
+    answers come from the routing of the harness.
+    """
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        stray = [
+            p
+            for p in recorded.pairs
+            if p.invoke.node is None and p.done is not None and p.done.role == "replica"
+        ]
+        evidence: dict[str, Any] = {
+            "count": len(stray),
+            "indices": [p.invoke.index for p in stray[:20]],
+        }
+        if not recorded.fenced:
+            count = counted(len(stray), "operation") if stray else "no operations"
+            why = f"replicas served {count} intended for the primary"
+            return Verdict(valid=True, judged=False, why=why, evidence=evidence)
+        asked = sum(
+            p.invoke.node is None and p.done is not None and p.done.role is not None
+            for p in recorded.pairs
+        )
+        findings = Findings(recorded)
+        for p in stray:
+            findings.report(DEMOTED, [(p, f"{p.invoke.f} {plain(p.invoke.value)}")], wrong=p)
+        if findings:
+            return findings.verdict(evidence)
+        if not asked:
+            why = (
+                "the roles of the replying nodes were not recorded, so it is unknown whether a "
+                "replica served an operation intended for the primary"
+            )
+            return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
+        why = (
+            f"no replica served an operation intended for the primary ({asked:,} checked); this "
+            "check does not detect a replaced primary that still acts as the primary"
+        )
+        return Verdict(valid=True, why=why, evidence=evidence)

@@ -1,0 +1,95 @@
+"""One owner of every slot: what the nodes say, and have, when nothing moves any more."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.events import SlotsRepaired, SlotsSeen
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+
+REPAIRS_TOLD = 3
+RESTLESS = 3  # changes of primaries while the nodes are asked
+
+
+class OneOwner:
+    """The claim that soon after healing no slot is being moved any more, and every node names the
+    same one owner of every slot, and has keys only in the slots of its shard; and that no operator
+    was needed for it. See `harness.redis.probes.slot_owners`."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        found = recorded.events.of(SlotsSeen)
+        if not found:
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "slot ownership was not queried at the end of the run, so it is unknown "
+                    "whether each slot has one owner"
+                ),
+            )
+        seen = found[-1].what
+        evidence = {"owners": seen.owners, "moving": seen.moving, "after_ms": seen.after_ms}
+        repaired = [event.what for event in recorded.events.of(SlotsRepaired)]
+        if repaired:
+            why = "; ".join(map(_told, repaired[:REPAIRS_TOLD]))
+            if len(repaired) > REPAIRS_TOLD:
+                why += f"; and {counted(len(repaired) - REPAIRS_TOLD, 'more repair')}"
+            return Verdict(valid=False, why=why, evidence=evidence)
+        if seen.by_hand:
+            after_s = seen.after_ms / 1000
+            why = (
+                "slot ownership could not be checked, because the harness had not finished its own "
+                f"slot migrations after {after_s:.0f} s: "
+            )
+            return Verdict(valid=UNKNOWN, why=why + ", ".join(seen.by_hand), evidence=evidence)
+        silent = sorted(node for node, owners in seen.owners.items() if owners is None)
+        if silent:
+            why = (
+                f"{', '.join(silent)} did not report slot ownership, so it is unknown whether all "
+                "nodes agree on the owner of each slot"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        views = Counter(seen.owners.values())
+        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed,"
+        if seen.changes >= RESTLESS and (len(views) > 1 or seen.unowned or seen.moving):
+            why = (
+                f"the primaries changed {seen.changes} times after the faults were healed, so it "
+                "is unknown whether slot ownership would converge: a lease or failover timeout may "
+                "be too short for this network"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if len(views) > 1:
+            told = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))
+            why = f"{after} nodes disagree on slot ownership: {told}"
+        elif seen.unowned:
+            why = f"{after} {counted(seen.unowned, 'slot has', 'slots have')} no owner"
+        elif seen.moving:
+            why = f"{after} slots are still migrating: {', '.join(seen.moving)}"
+        elif any(seen.strays.values()):
+            have = ", ".join(f"{node} has {n}" for node, n in sorted(seen.strays.items()) if n)
+            why = f"{after} nodes have keys in slots that other shards own: {have}"
+        elif seen.strays:
+            why = (
+                f"{', '.join(sorted(seen.strays))} did not report key counts per slot, so it is "
+                "unknown whether keys were left in slots that other shards own"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        else:
+            (owners,) = views
+            why = f"all {len(seen.owners)} nodes agree on slot ownership: {owners}"
+            return Verdict(valid=True, why=why, evidence=evidence)
+        return Verdict(valid=False, why=why, evidence=evidence)
+
+
+def _told(repair: SlotsRepaired) -> str:
+    since, until = f"{repair.since / 1e9:.1f} s", f"{repair.until / 1e9:.1f} s"
+    if repair.known:
+        return (
+            f"{repair.node} knew no owner for {counted(repair.slots, 'slot')} from {since}, "
+            f"although it was in contact with the owner; the harness had to repair this at {until}"
+        )
+    return (
+        f"{counted(repair.slots, 'slot')} had no owner from {since} until the harness assigned "
+        f"them to {repair.node} at {until}"
+    )

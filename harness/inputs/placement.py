@@ -1,0 +1,116 @@
+"""Where containers, hosts and the like are: the values of the options that environments declare.
+
+`Place` has a field for each declared option, so a specification, and with it test.json, keeps them
+by name. Its class is made of the declarations when this module is imported. One mapping for all
+values was rejected: a misspelt name would be kept, and not refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+
+from harness.errors import UsageError
+from harness.inputs.code import said
+from harness.inputs.env_options import Option
+from harness.inputs.typed import listed
+from harness.printing import echo
+from harness.registry import load, names
+
+GROUP: Final = "harness.options"
+# Types of values, with what stands for none.
+TYPES: Final[dict[str, tuple[Any, Any]]] = {
+    "text": (str | None, None),
+    "names": (str | None, None),
+    "switch": (bool, False),
+}
+
+
+def readable(group: str) -> Iterator[Option]:
+    """Yield what the entry points of a group declare. What is wrong is told and left out: it may be
+    of any package, and no command would work otherwise."""
+    taken = {"given": "Place"}  # names and flags, with the entry point that declares each
+    for name in names(group):
+        try:
+            options: list[Option] = list(load(group, name))
+            words = [word for each in options for word in (each.name, each.flag)]
+            if both := sorted(word for word in words if word in taken or words.count(word) > 1):
+                owner = taken.get(both[0], "another option")
+                raise UsageError(f"{both[0]} is already used by {owner}")
+        except Exception as e:  # importing a module may raise anything
+            why = e if isinstance(e, UsageError) else said(e)
+            echo(f"warning: ignoring the options of {name}: {why}", err=True)
+        else:
+            taken |= dict.fromkeys(words, name)
+            yield from options
+
+
+DECLARED: Final = tuple(readable(GROUP))
+
+
+def _field(option: Option) -> tuple[str, Any, Any]:
+    kind, none = (tuple[str, ...], ()) if option.several else TYPES[option.kind]
+    return option.name, kind, none
+
+
+_Declared: Any = msgspec.defstruct(
+    "_Declared", map(_field, DECLARED), frozen=True, kw_only=True, omit_defaults=True
+)
+
+
+class Place(_Declared):  # type: ignore[misc]  # its fields are those that are declared
+    """The options of environments, by name; those that are not given are None, False or empty."""
+
+    def __post_init__(self) -> None:
+        for option in DECLARED:
+            value = getattr(self, option.name)
+            if option.kind == "names" and value is not None:
+                msgspec.structs.force_setattr(self, option.name, ",".join(listed(value)))
+
+    def given(self) -> dict[str, str | None]:
+        """Return the options that were given, as flags of the command line with their values."""
+        flags: dict[str, str | None] = {}
+        for option in given(self):
+            value = getattr(self, option.name)
+            if option.several:
+                flags |= {f"{option.flag}={each}": None for each in value}
+            else:
+                flags[option.flag] = None if value is True else value
+        return flags
+
+
+def given(place: Place) -> list[Option]:
+    """Return the declarations of the options that were given."""
+    return [option for option in DECLARED if getattr(place, option.name)]
+
+
+def naming(place: Place) -> Option | None:
+    """Return the option that names the nodes, if one does."""
+    return next((option for option in given(place) if option.node), None)
+
+
+def named(place: Place) -> int | None:
+    """Return how many nodes an option names; None if none does."""
+    option = naming(place)
+    return None if option is None else len(getattr(place, option.name).split(","))
+
+
+def example(environment: str) -> Place:
+    """Return options with which an environment can be made, though not opened."""
+    return Place(
+        **{
+            option.name: (option.example,) if option.several else option.example
+            for option in DECLARED
+            if environment in option.environments and option.example is not None
+        }
+    )
+
+
+def environment_of(asked: str | None, place: Place, addresses: str | None) -> str:
+    """Return the environment that options ask for."""
+    found = asked or ""
+    for option in given(place):
+        found = option.means.get(found, found)
+    return found or ("external" if addresses else "local")

@@ -1,0 +1,228 @@
+"""The one pipeline: a spec is run, judged and reported.
+
+The command line, the demo and the replay call it, and so may a search over specs and plans:
+
+    results = campaign.run(spec, plan_run(Path("results"), spec.directory_name))
+
+The steps communicate through files, so each can be repeated alone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from harness.checkers.guarantees import applicable
+from harness.environments.protocol import CanReplay
+from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
+from harness.history import events
+from harness.history.files import encode, read_history
+from harness.history.record import Hashes, Plan, Results, RunRecord
+from harness.history.recorded import Recorded
+from harness.judging.judge import judge as judge_recorded
+from harness.redis.application.checking.confirmed import model_defects
+from harness.redis.application.confirmation.step import confirm
+from harness.redis.application.recording.interning import InterningDecoder
+from harness.redis.application.recording.shortening import shorten
+from harness.redis.workloads.application import Application
+from harness.report.page import write_report
+from harness.results import Run, history_hash
+from harness.running.assembly import assemble
+from harness.running.events import Listener
+from harness.running.phases import Phase
+from harness.running.progress import Notify
+from harness.running.resolving import model_of_commands, promises_of, whole, workload_of
+from harness.running.runner import Runner
+from harness.spec import APPLICATION, Spec
+from harness.workloads.base import Workload
+
+# What checkers raise for the history of another workload.
+UNFIT = (ValueError, TypeError, LookupError, AttributeError)
+MAX_REPLAYS = 3  # per run; removing a model defect can reveal further counterexamples
+
+
+@dataclass(frozen=True)
+class Judged:
+    """A judged run, with the data that its report needs."""
+
+    run: Run
+    record: RunRecord
+    recorded: Recorded
+    results: Results
+    workload: Workload
+
+
+def run(
+    spec: Spec,
+    folder: Run,
+    *,
+    plan: Plan | None = None,
+    password: str | None = None,
+    say: Notify = lambda text: None,
+    trace: bool = False,
+    listeners: Sequence[Listener] = (),
+    phases: Sequence[Phase] | None = None,
+    before_checking: Callable[[], None] = lambda: None,
+) -> Results:
+    """Execute, judge and report. Raises `HarnessError`; raises `KeyboardInterrupt` only after
+    everything was stopped, and what had been recorded was judged and reported. One that comes while
+    this is done ends it: the history can be judged again. `before_checking` is called once the
+    run has stopped, and may raise `KeyboardInterrupt` to skip the checks."""
+    try:
+        execute(
+            spec, folder, plan=plan, password=password, say=say, trace=trace,
+            listeners=listeners, phases=phases,
+        )  # fmt: skip
+    except KeyboardInterrupt:
+        if folder.history.exists():
+            with contextlib.suppress(HarnessError, *UNFIT):
+                _judge_and_report(folder, say, before_checking)
+        raise
+    return _judge_and_report(folder, say, before_checking, replays=MAX_REPLAYS)
+
+
+def _judge_and_report(
+    folder: Run, say: Notify, before_checking: Callable[[], None], replays: int = 0
+) -> Results:
+    try:
+        before_checking()
+        judged = _confirmed(judge(folder, say), say, replays)
+        say("writing the report")
+        report(judged)
+    except BaseException:
+        with contextlib.suppress(HarnessError, *UNFIT):
+            forget_values(folder)
+        raise
+    forget_values(folder)
+    return judged.results
+
+
+def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
+    """Replay an invalid application run's counterexamples on a fault-free server, store the replies
+    in the history, and check it again. The replay needs the long values."""
+    workload, recorded, folder = judged.workload, judged.recorded, judged.run
+    if not replays or judged.results.valid is not False or not isinstance(workload, Application):
+        return judged
+    say("replaying the counterexamples on a fault-free server")
+    replayed = confirm(judged.record, recorded, workload.analyzer.of(recorded).found)
+    if replayed is None:
+        return judged
+    known_defects = model_defects(recorded)
+    _append_event(folder, recorded, replayed)
+    if model_defects(recorded) != known_defects:
+        return _confirmed(judge(folder, say), say, replays - 1)
+    # The workload has cached the result of its search, which is still correct.
+    results = judge_recorded(recorded, applicable(judged.record, recorded), workload, (), say)
+    results.warnings = judged.results.warnings
+    folder.write_results(results)
+    return replace(judged, results=results)
+
+
+def _append_event(folder: Run, recorded: Recorded, event: events.Noted) -> None:
+    """Append an event to a finished history, in the file and in memory. Raises `HistoryError`."""
+    last = recorded.history[-1]
+    invoke, done = events.operations(event, None, last.index + 1, last.time)
+    try:
+        with folder.history.open("ab") as file:
+            file.write(encode(invoke) + b"\n" + encode(done) + b"\n")
+    except OSError as e:
+        raise HistoryError(f"cannot write {folder.history}: {e.strerror or e}") from e
+    recorded.add_event(invoke, done)
+
+
+def execute(
+    spec: Spec,
+    folder: Run,
+    *,
+    plan: Plan | None = None,
+    password: str | None = None,
+    say: Notify = lambda text: None,
+    trace: bool = False,
+    listeners: Sequence[Listener] = (),
+    phases: Sequence[Phase] | None = None,
+) -> None:
+    """Run a spec in a fresh event loop and leave its files in `folder`. `plan` replaces the spec's
+    own; `say` receives the progress line; `trace`: write each event of a simulation to trace.log.
+    `listeners`: hear each event of the run (`harness.running.events`). `phases`: instead of the
+    usual ones (`harness.running.phases`)."""
+    parts = assemble(
+        spec, folder.path, password=password, plan=plan, trace=folder.trace if trace else None
+    )
+    runner = Runner(parts, folder, say=say, listeners=listeners, phases=phases)
+    env = parts.env
+    try:
+        env.run(runner.execute())
+    except EnvironmentFailed:
+        if isinstance(env, CanReplay) and folder.history.exists():
+            _write_hashes(folder, env)  # such a run can be replayed, too
+        raise
+    if isinstance(env, CanReplay):
+        _write_hashes(folder, env)
+
+
+def _write_hashes(folder: Run, env: CanReplay) -> None:
+    trace, events = env.trace_digest()
+    folder.write_hashes(Hashes(history=history_hash(folder.history), trace=trace, events=events))
+
+
+def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
+    """Judge a run by the files it left, and write results.json. Raises `HistoryError`."""
+    judged = _judged(folder, say)
+    folder.write_results(judged.results)
+    return judged
+
+
+def _judged(folder: Run, say: Notify) -> Judged:
+    say("checking the history")
+    record = whole(folder.read_record())
+    recorded, warnings = _recorded(folder, record)
+    workload = workload_of(record)
+    results = judge_recorded(recorded, applicable(record, recorded), workload, warnings, say)
+    return Judged(folder, record, recorded, results, workload)
+
+
+def _recorded(folder: Run, record: RunRecord) -> tuple[Recorded, list[str]]:
+    """Return what was recorded, with warnings. Raises `HistoryError`."""
+    if record.spec.is_recorded:
+        history, warnings = read_history(folder.history, InterningDecoder().decode)
+    else:
+        history, warnings = read_history(folder.history)
+    return Recorded(history, record, fenced="fenced" in promises_of(record)), warnings
+
+
+def judged_before(folder: Run) -> Judged:
+    """Return a run with the verdict that is kept in its folder. Raises `HarnessError`."""
+    record = whole(folder.read_record())
+    results = folder.read_results()
+    return Judged(folder, record, _recorded(folder, record)[0], results, workload_of(record))
+
+
+def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
+    """Judge a run that the user named, whose folder may be read-only. Raises `UsageError` if its
+    history can't be read or is of another workload."""
+    try:
+        judged = _judged(folder, say)
+    except HistoryError as e:
+        raise UsageError(str(e)) from e
+    except UNFIT as e:
+        raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
+    try:
+        folder.write_results(judged.results)
+    except HistoryError as e:
+        judged.results.warnings.append(f"the verdict could not be saved: {e}")
+    return judged
+
+
+def forget_values(folder: Run) -> None:
+    """Take out of the history what an application has stored, if that is long. It may be private,
+    and the verdict stands."""
+    record = folder.read_record()
+    if record.spec.workload == APPLICATION and not record.spec.keep_values:
+        shorten(folder.history, model_of_commands(record.target.version))
+
+
+def report(judged: Judged) -> None:
+    """Write report.html; raises `HistoryError` if it can't be written."""
+    keys_of = judged.workload.keys_of
+    write_report(judged.run.report, judged.record, judged.results, judged.recorded, keys_of)

@@ -1,0 +1,4 @@
+"""The Redis plug-in: everything in the harness that knows RESP or Redis' commands.
+
+The core never imports this package. It finds databases, workloads and faults by entry point.
+"""

@@ -1,0 +1,59 @@
+"""Narrows a blocking command on several keys to the key that served it.
+
+Such a command takes from the first key that has data. If it had to wait, any key may serve it. It
+can only have waited if that key was written while the command was in flight; otherwise the command
+keeps all its keys, and their order is checked.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done
+
+
+def narrow_blocking(operations: Sequence[Done], model: ServerModel) -> None:
+    """Rewrite each command that may have waited as a command on the key that served it.
+    `operations`: those on one database, in order of invocation."""
+    narrowed = {
+        op.call: words
+        for op in operations
+        if op.known and (words := model.served(op.f, *op.value[:2])) is not None
+    }
+    if not narrowed:
+        return
+    writes: dict[bytes | None, list[Done]] = {}  # None: on any key
+    for op in operations:
+        if op.call not in narrowed and _may_unblock(op):
+            anywhere = op.f == "other" or op.is_scripted
+            for key in (None,) if anywhere else op.keys:
+                writes.setdefault(key, []).append(op)
+    intervals = {key: _Intervals(on_key) for key, on_key in writes.items()}
+    for op in operations:
+        if op.call in narrowed:
+            words = narrowed[op.call]
+            keys = frozenset(model.keys_of(op.f, words))
+            if any(key in intervals and intervals[key].overlap(op) for key in (None, *keys)):
+                op.value, op.keys = (words, *op.value[1:]), keys
+
+
+class _Intervals:
+    """The intervals in which some operations were in flight."""
+
+    def __init__(self, operations: Iterable[Done]) -> None:
+        intervals = [(op.call, op.ret) for op in operations]
+        self._calls = [call for call, _ in intervals]
+        self._ends = list(accumulate((ret for _, ret in intervals), max))
+
+    def overlap(self, op: Done) -> bool:
+        """Return whether one of the intervals overlaps an operation."""
+        before = bisect_left(self._calls, op.ret)
+        return before > 0 and self._ends[before - 1] > op.call
+
+
+def _may_unblock(op: Done) -> bool:
+    """Return whether an operation may have added data. A pop that returned nil has not."""
+    return not op.is_read and not (op.f == "write" and op.known and op.value[1] is None)

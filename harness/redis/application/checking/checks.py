@@ -1,0 +1,402 @@
+"""The checks `kept-writes` and `linearizable` of an application's recorded commands.
+
+Both rest on one analysis: a replay of the commands, and a search wherever the replay cannot explain
+a reply. `kept-writes` reports lost acknowledged writes, and `linearizable` the replies that no loss
+explains. If losses violated both checks, a baseline that accepts losses would hide every other
+violation.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.checkers.datatypes.expiry import ClockErrors
+from harness.checkers.durability.promotions import Promotions, promoted, terms_of_primaries
+from harness.checkers.durability.write_risk import risk_windows
+from harness.checkers.findings import TOLD_MAX, Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import TrafficSeen, Verified
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.models.base import INCONSISTENT
+from harness.redis.application.checking.blocking import narrow_blocking
+from harness.redis.application.checking.confirmed import without_model_defects
+from harness.redis.application.checking.effects import Lost
+from harness.redis.application.checking.expectations import Expectation, expectations
+from harness.redis.application.checking.failovers import Failovers
+from harness.redis.application.checking.formatting import (
+    command_name,
+    connection,
+    describe_command,
+    describe_reply,
+    key_text,
+)
+from harness.redis.application.checking.loss_summary import (
+    described,
+    key_groups,
+    longevity,
+    successor,
+    terms,
+)
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done, by_database
+from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.search import Found, Search
+from harness.redis.application.checking.transfers import follow_transfers
+from harness.redis.application.checking.unnamed_keys import widen
+from harness.redis.application.checking.write_coverage import (
+    TrackingReplay,
+    WriteCoverage,
+)
+from harness.violations import TYPES
+
+LOST: Final = TYPES["application-write-lost"]
+WRONG: Final = TYPES["application-wrong-reply"]
+STALE: Final = TYPES["application-stale-primary"]
+# Commands that name no keys although their replies depend on keys. Not checked in transactions.
+KEYLESS_READS: Final = "DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "WAIT", "WAITAOF"
+MAX_GROUPS_IN_HEADLINE: Final = 2
+MAX_KEYS_IN_COUNTEREXAMPLE: Final = 100
+
+
+class Analysis(msgspec.Struct):
+    """The result of checking a history.
+
+    Attributes:
+        found: The violations.
+        coverage: Which acknowledged writes were checked.
+        verified: The totals of the operations that were checked while streaming.
+        operations: The number of checked operations.
+        observed: Whether some reply depends on an earlier operation.
+        expected: What the model expected of the first wrong replies.
+    """
+
+    found: Found
+    coverage: WriteCoverage
+    verified: Verified
+    operations: int = 0
+    observed: bool = False
+    expected: dict[Done, Expectation] = {}
+
+    @property
+    def written_keys(self) -> int:
+        return self.coverage.written_keys + self.verified.keys
+
+
+class Analyzer:
+    """Analyzes each history once, for several checks."""
+
+    def __init__(self, model: ServerModel) -> None:
+        self._model = model
+        self._of: tuple[Recorded, Analysis] | None = None
+
+    def of(self, recorded: Recorded) -> Analysis:
+        if self._of is None or self._of[0] is not recorded:
+            self._of = recorded, self._analyze(recorded)
+        return self._of[1]
+
+    def describe(self, pair: Pair) -> str:
+        """Return the command of an operation in short, with the writes that its scripts made."""
+        return describe_command(pair, self._writes_of)
+
+    def _writes_of(self, call: Sequence[Any]) -> list[Sequence[Any]]:
+        trace = self._model.trace_of(call) or ()
+        uses = (self._model.use_of([str(word).encode() for word in each[:2]]) for each in trace)
+        return [each for each, use in zip(trace, uses, strict=True) if use is None or use[0]]
+
+    def _analyze(self, recorded: Recorded) -> Analysis:
+        model = self._model
+        model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
+        seen = [event.what for event in recorded.events.of(TrafficSeen)]
+        model.learn({sha: text for each in seen for sha, text in each.scripts.items()})
+        changes = terms_of_primaries(recorded)
+        verified = next((each.verified for each in seen if each.verified is not None), None)
+        foreign = not all(each.empty for each in seen)
+        model.shared = foreign or verified is not None  # listings have keys that a sample omits
+        model.clustered = len({shard for _, shard, _ in changes}) > 1
+        acts = recorded.history.nemesis_pairs()
+        faults = [p.invoke.time for p in acts if p.invoke.f.startswith("start-")]
+        failovers = Failovers(model, changes, faults)
+        search = Search(model)
+        coverage = WriteCoverage(model, risk_windows(recorded, {"read"}))
+        streamed = verified or Verified()
+        analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
+        for operations, unknown in _prepared(recorded, model, seen):
+            replay = TrackingReplay(model, model.keyspace(unknown))
+            replay.run(operations)
+            search.found.wrong += replay.miscounts
+            if not foreign:  # existing servers may have replicas that the run does not know
+                search.found.wrong += _impossible_waits(recorded, operations)
+            if replay.unexplained or replay.bound:
+                self._search(search, operations, replay, unknown, failovers)
+            if search.found.lost:
+                replay.ignore_scripts_after_loss(operations)
+            coverage.add(operations, replay)
+            self._explain(analysis, operations, unknown)
+            analysis.operations += len(operations)
+            analysis.observed = analysis.observed or _observed(operations, model)
+        return analysis
+
+    def _explain(self, analysis: Analysis, operations: list[Done], unknown: set[bytes]) -> None:
+        """Find the expected replies for the violations in a database that a verdict describes."""
+        found = analysis.found
+        if wrong := [*found.wrong[:TOLD_MAX], *found.stale[:TOLD_MAX]]:
+            calls = {op.call for op in operations}
+            if here := [op for op in wrong if op.call in calls]:
+                lost = {each.write.call for each in found.lost}
+                analysis.expected |= expectations(self._model, operations, unknown, here, lost)
+
+    def _search(
+        self,
+        search: Search,
+        operations: list[Done],
+        replay: Replay,
+        unknown: Collection[bytes],
+        failovers: Failovers,
+    ) -> None:
+        """Decide the replies that a replay could not explain."""
+        some = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
+        unexplained, known = replay.unexplained, search.found.count
+        if unexplained and not self._explained_by_failovers(
+            search, some, unexplained, unknown, failovers
+        ):
+            search.check(some, unexplained, unknown)
+        if replay.bound and search.found.count == known:
+            search.check(some, replay.bound, unknown)
+
+    def _explained_by_failovers(
+        self,
+        search: Search,
+        operations: list[Done],
+        unexplained: list[Done],
+        unknown: Collection[bytes],
+        failovers: Failovers,
+    ) -> bool:
+        """Find the writes that failovers lost; return whether that explains the replies."""
+        if not failovers.occurred(operations):
+            return False
+        explained = failovers.explain(operations, unknown)
+        if not explained.lost and not explained.stale:
+            return not explained.unexplained and len(explained.left) == len(operations)
+        found = search.found
+        proven = search.refutes(operations, unexplained, unknown)
+        if proven:
+            found.lost += explained.lost
+            found.stale += explained.stale
+            search.check_after_losses(explained.left, explained.unexplained, unknown)
+        elif proven is None:
+            found.undecided.append(frozenset(key for op in unexplained for key in op.keys))
+        return proven is not False
+
+
+def _prepared(
+    recorded: Recorded, model: ServerModel, seen: Sequence[TrafficSeen]
+) -> list[tuple[list[Done], set[bytes]]]:
+    """Return the operations of each database, and the keys that had unknown values before them."""
+    databases, unknown = by_database(recorded.primary_pairs, model), {}
+    for database, operations in databases.items():
+        narrow_blocking(operations, model)
+        operations[:] = without_model_defects(operations, recorded)
+        keys = {key for op in operations for key in op.keys}
+        unknown[database] = _unknown_before(keys, database, seen)
+        widen(operations, model, unknown[database])
+    follow_transfers(databases, model)
+    return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
+
+
+def _impossible_waits(recorded: Recorded, operations: Iterable[Done]) -> Iterator[Done]:
+    """Yield the WAITs that report more replicas than exist."""
+    found = None if recorded.record is None else recorded.record.found
+    replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes
+                } if found is not None else {}  # fmt: skip
+    for op in operations:
+        if op.value[0][0] == "WAIT" and op.pair.done is not None:
+            most = replicas.get(op.pair.done.node or "")
+            if most is not None and type(op.value[1]) is int and op.value[1] > most:
+                yield op
+
+
+def _unknown_before(keys: set[bytes], database: str, seen: Iterable[TrafficSeen]) -> set[bytes]:
+    """Return the keys of a database whose initial value is unknown."""
+    found: set[bytes] = set()
+    for each in seen:
+        if each.before is not None:
+            there = {name.encode("latin-1") for name in each.before.get(database, ())}
+            found |= keys & there
+        elif not each.empty:
+            return keys
+    return found
+
+
+def _observed(operations: list[Done], model: ServerModel) -> bool:
+    """Return whether some reply differs from that of an empty database."""
+    begin = model.init()
+    return any(
+        op.known and model.step(begin, op.f, op.value, True) is INCONSISTENT for op in operations
+    )
+
+
+class KeptWrites:
+    """Checks that no write is lost whose acknowledgement the application received."""
+
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        analysis = self._analyzer.of(recorded)
+        all_lost = _merged(analysis.found.lost)
+        lost = [each for each in all_lost if not _is_undelivered(each)]
+        undelivered = len(all_lost) - len(lost)
+        evidence: dict[str, Any] = {
+            "written_keys": analysis.written_keys, "lost_unheard": undelivered,
+        }  # fmt: skip
+        if lost:
+            return self._invalid(recorded, lost, evidence)
+        if (why_unknown := _why_unknown(analysis)) is not None:
+            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
+        keys = counted(analysis.written_keys, "written key")
+        why = f"no lost acknowledged write was found on {keys}"
+        if undelivered:
+            why += (
+                f"; {counted(undelivered, 'write was', 'writes were')} lost, but the application "
+                "had received no acknowledgement"
+            )
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    def _invalid(self, recorded: Recorded, lost: list[Lost], evidence: dict[str, Any]) -> Verdict:
+        findings, promotions = Findings(recorded), Promotions(recorded)
+        describe = self._analyzer.describe
+        effects = described(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
+        for each in sorted(lost, key=longevity, reverse=True):
+            write, shown = each.write.pair, each.shown.pair
+            rows = [(write, describe(write)), (shown, _with_reply(shown, describe, recorded))]
+            node = (write.done or write.invoke).node or ""
+            shown_at = (shown.done or shown.invoke).time
+            after = successor(promotions, node, write.invoke.time, shown_at)
+            # The counterexample of a stale primary's write begins with the promotion.
+            start = after[0] if after is not None and after[0] < write.invoke.time else None
+            findings.report(
+                LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
+                promotion="" if after is None else promoted(node, after[1], after[0] / 1e9),
+                time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
+            )  # fmt: skip
+        evidence["lost_commands"] = _by_command(lost)
+        evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
+        example = "for example, " * (len(lost) > 1) + findings.told[0].sentence
+        why = f"{LOST.counted(len(lost))}: {effects}; {example}"
+        return replace(findings.verdict(evidence), why=why)
+
+
+class LinearizableReplies:
+    """Checks that one order of the commands, without the lost writes, explains all replies."""
+
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        analysis, describe = self._analyzer.of(recorded), self._analyzer.describe
+        findings = Findings(recorded)
+        for kind, wrong in ((WRONG, analysis.found.wrong), (STALE, analysis.found.stale)):
+            for op in wrong:
+                pair, expected = op.pair, analysis.expected.get(op)
+                rows = [(pair, _with_reply(pair, describe, recorded))]
+                if expected is not None and expected.last_write is not None:
+                    rows.insert(0, (write := expected.last_write.pair, describe(write)))
+                findings.report(
+                    kind, rows, wrong=pair, command=describe(pair), connection=connection(pair),
+                    reply=describe_reply(pair), expected=expected and expected.reply,
+                    reason=expected and expected.reason(describe), keys=_named_keys(op.keys),
+                )  # fmt: skip
+        lost = len(_merged(analysis.found.lost))
+        evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
+        if findings:
+            return findings.verdict(evidence)
+        if (why_unknown := _why_unknown(analysis)) is not None:
+            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
+        why = f"the replies to {counted(analysis.operations, 'command')} are linearizable"
+        if lost:
+            why += f", apart from {counted(lost, 'lost write')}"
+        sent = keyless_commands(recorded)
+        if left := ", ".join(f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]):
+            why += f"; replies to {left} were not checked"
+            evidence["left_out"] = left
+        if old := sum(p.type == "ok" and not recorded.on_primary(p) for p in recorded.pairs):
+            why += f"; this excludes {counted(old, 'replica read')}, which may be stale"
+            evidence["of_replicas"] = old
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:
+    is_final = recorded.final_index is not None and pair.invoke.index > recorded.final_index
+    return f"{'the final read ' * is_final}{describe(pair)} returned {describe_reply(pair)}"
+
+
+def _named_keys(keys: Iterable[bytes]) -> list[str]:
+    """Return the keys that a counterexample lists. The history has only each operation's group."""
+    return sorted(map(key_text, keys))[:MAX_KEYS_IN_COUNTEREXAMPLE]
+
+
+def _by_command(lost: Iterable[Lost]) -> list[dict[str, Any]]:
+    """Return the number of lost writes of each command, and all their keys."""
+    writes: dict[str, list[Lost]] = {}
+    for each in lost:
+        writes.setdefault(command_name(each.write.pair), []).append(each)
+    return [
+        {
+            "command": name,
+            "writes": len(some),
+            "keys": sorted({key_text(key) for each in some for key in each.keys}),
+        }
+        for name, some in sorted(writes.items())
+    ]
+
+
+def _is_undelivered(lost: Lost) -> bool:
+    """Return whether the acknowledgement of a write never reached the application."""
+    done = lost.write.pair.done
+    return done is not None and done.how == "unheard"
+
+
+def _merged(lost: Iterable[Lost]) -> list[Lost]:
+    """Return each lost write once, in order of invocation. A transaction may be found lost on each
+    of its keys."""
+    found: dict[int, Lost] = {}
+    for each in lost:
+        first = found.setdefault(each.write.call, each)
+        if first is not each:
+            write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
+            losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
+            found[write.call] = Lost(write, first.shown, losses)
+    return [found[call] for call in sorted(found)]
+
+
+def _why_unknown(analysis: Analysis) -> str | None:
+    """Return why a history without a violation is not known to be correct; None if it is."""
+    if undecided := analysis.found.undecided:
+        why = (
+            "the check is incomplete, so more writes may be lost than it reports"
+            if analysis.found.lost
+            else "too many commands were in flight at once"
+        )
+        return (
+            f"the search could not decide {counted(len(undecided), 'group')} of related keys, "
+            f"including the key {key_text(min(map(min, undecided)))}: {why}"
+        )
+    if not analysis.observed:
+        return (
+            "no command read back data that the application had written, so there was nothing to "
+            "check"
+        )
+    return None
+
+
+def keyless_commands(recorded: Recorded) -> Counter[str]:
+    """Return how often each command was sent that did not become an operation."""
+    return sum((Counter(event.what.asked) for event in recorded.events.of(TrafficSeen)), Counter())

@@ -1,0 +1,199 @@
+"""Measures how an application's connections recovered from faults, and which writes were retried.
+
+Neither affects the verdict: a driver that waits too long, or repeats an unanswered write, is not
+the database's fault. A retry is only a suspicion, because an application may send the same write
+again on purpose.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.columns import freeze
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.script_events import as_sent
+from harness.history.sentences import counted
+from harness.redis.application.checking.formatting import (
+    connection,
+    connection_of,
+    describe_command,
+)
+from harness.violations import TYPES
+
+SLOW_NS: Final = 500_000_000  # a write that takes so long counts as an interruption
+AGAIN: Final = TYPES["write-perhaps-resent"]
+
+
+class Interruption(msgspec.Struct, kw_only=True):
+    """A period in which a connection could not write.
+
+    Attributes:
+        until_s: The time of the next successful write; None if the connection never recovered.
+        waited_s: The length of the period, or how long the connection kept waiting for replies.
+    """
+
+    connection: int
+    from_s: float
+    until_s: float | None
+    waited_s: float
+
+
+def interruptions(writes: Sequence[Pair]) -> list[Interruption]:
+    """Return the interruptions of one connection, given its writes in order of invocation."""
+    found = []
+    began: Pair | None = None
+    last = 0
+    for p in writes:
+        done = p.done.time if p.done is not None else p.invoke.time
+        last = max(last, done)
+        if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_NS):
+            began = p
+        if began is not None and p.type == "ok":
+            found.append(_interruption(began, done, done))
+            began = None
+    if began is not None:
+        found.append(_interruption(began, last, None))
+    return found
+
+
+def _interruption(began: Pair, last: int, until: int | None) -> Interruption:
+    begin = began.invoke.time
+    return Interruption(
+        connection=connection_of(began),
+        from_s=begin / 1e9,
+        until_s=None if until is None else until / 1e9,
+        waited_s=(last - begin) / 1e9,
+    )
+
+
+def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
+    """Yield the invocation time of each successful write, in seconds."""
+    for pairs in writes.values():
+        yield from (p.invoke.time / 1e9 for p in pairs if p.type == "ok")
+
+
+def _is_hung(never: Interruption, answered: Sequence[float]) -> bool:
+    """Return whether a connection kept waiting long after others received replies again."""
+    first = bisect_left(answered, never.from_s + SLOW_NS / 1e9)
+    return first < len(answered) and answered[first] + SLOW_NS / 1e9 < never.from_s + never.waited_s
+
+
+class Interrupted:
+    """Measures how long each connection could not write, and which connections never
+    recovered. A driver should replace such a connection instead of waiting on it."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        writes: dict[int, list[Pair]] = {}
+        for p in recorded.pairs:
+            if p.invoke.f != "read":
+                writes.setdefault(connection_of(p), []).append(p)
+        found = [each for pairs in writes.values() for each in interruptions(pairs)]
+        found.sort(key=lambda each: -each.waited_s)
+        back = [each for each in found if each.until_s is not None]
+        never = [each for each in found if each.until_s is None]
+        parts = []
+        if back:
+            longest = back[0]
+            parts.append(
+                f"{len({each.connection for each in back})} of {len(writes)} connections had "
+                "writes that failed, got no reply or took 0.5 s or longer; the longest "
+                "interruption lasted "
+                f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
+                f"{longest.from_s:.3f} s)"
+            )
+        answered = sorted(_success_times(writes))
+        hung = [each for each in never if _is_hung(each, answered)]
+        if hung:
+            parts.append(
+                f"{counted(len(hung), 'connection')} hung while others received replies "
+                f"(connection {hung[0].connection} waited {hung[0].waited_s:.3f} s)"
+            )
+        if left := len(never) - len(hung):
+            last = max(each.from_s for each in never)
+            went_on = answered and answered[-1] > last
+            parts.append(
+                f"{counted(left, 'connection')} ended after a failed or unanswered write, and "
+                + ("other connections continued writing" if went_on else "no later write succeeded")
+            )
+        why = (
+            "; ".join(parts)
+            or f"every write on {counted(len(writes), 'connection')} succeeded within 0.5 s"
+        )
+        evidence = {"interruptions": msgspec.to_builtins(found[:100])}
+        return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
+
+
+def _command(write: Pair) -> Hashable:
+    """Return a write as the application sent it, without the numbers that the recording adds."""
+    group, (recorded, *_) = write.invoke.value
+    database = group[0] if type(group) in (list, tuple) else 0
+    words = as_sent(recorded)
+    return database, freeze(words[2] if words[0] == "EXEC" else words)
+
+
+def _is_unanswered(write: Pair) -> bool:
+    """Return whether the application got no reply, even if the server sent one too late."""
+    return write.done is None or write.type == "info" or write.done.how == "unheard"
+
+
+def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
+    """Yield one operation per command. A command that may use any key is recorded once for each
+    group of keys."""
+    groups: dict[Hashable, Any] = {}
+    for p in writes:
+        if p.invoke.f == "other":
+            group, (words, *_) = p.invoke.value
+            if groups.setdefault((connection_of(p), p.invoke.time, freeze(words)), group) != group:
+                continue
+        yield p
+
+
+def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
+    """Yield each unanswered write with its retry, given all writes in order of invocation.
+
+    A retry is the next identical write on a connection that had not sent it before the unanswered
+    one. So connections that all keep sending the same write, as to a counter, do not count.
+    """
+    waiting: dict[Hashable, deque[Pair]] = {
+        _command(p): deque() for p in writes if _is_unanswered(p)
+    }
+    first_sent: dict[tuple[Hashable, int], int] = {}  # by command and connection
+    for p in _once_per_command(writes) if waiting else ():
+        command = _command(p)
+        unanswered = waiting.get(command)
+        if unanswered is None:
+            continue
+        since = first_sent.setdefault((command, connection_of(p)), p.invoke.index)
+        if unanswered and unanswered[0].invoke.index < since:
+            yield unanswered.popleft(), p
+        if _is_unanswered(p):
+            unanswered.append(p)
+
+
+class SentAgain:
+    """Measures which unanswered writes were sent again on a new connection."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
+        findings = Findings(recorded)
+        for first, again in retries(writes):
+            rows = [(pair, describe_command(pair)) for pair in (first, again)]
+            findings.report(
+                AGAIN, rows, first=first, wrong=again,
+                command=describe_command(first), connection=connection(first),
+                other_connection=connection(again),
+            )  # fmt: skip
+        if findings:
+            verdict = findings.verdict({})
+            verdict.judged, verdict.valid = False, UNKNOWN
+            return verdict
+        why = "no unanswered write was sent again on a new connection"
+        return Verdict(valid=True, judged=False, why=why)

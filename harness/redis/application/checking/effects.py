@@ -1,0 +1,216 @@
+"""Finds the lost writes that still had an effect, and what their loss did to each key.
+
+An application does not miss what it removed or replaced itself: an element that was pushed and
+popped again, a field that was set again, a key that has expired. So the lost operations are
+executed again, and each part of a key remembers the writes that gave it its value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+from harness.redis.application.checking.formatting import is_error
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+
+# Kinds of parts in `ServerModel.differences`. A part is its kind, or a tuple that begins with it.
+TTL_PART: Final = "deadline"
+GROUP_PART: Final = "group"
+PENDING_PART: Final = "pending"
+# Commands that add to a part's value, so that earlier writes matter too. Commands that change bytes
+# or bits within a value are not among them: they may replace exactly what an earlier write set.
+ADDING: Final = frozenset(
+    {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
+     "ZINCRBY"}
+)  # fmt: skip
+
+
+# How a key differs that exists with and without the lost writes.
+Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
+Effect = Literal["missing", "came-back"] | Change
+
+
+class KeyLoss(NamedTuple):
+    """How a key differs without the lost writes. Times are Unix milliseconds.
+
+    Attributes:
+        expected_until: When the key would have expired with the writes; 0 if they deleted it.
+        actual_until: When it expires without them; 0 if it is absent.
+        change: What differs while the key exists either way.
+    """
+
+    expected_until: int
+    actual_until: int
+    change: Change
+
+    def effect_at(self, time_ms: int) -> Effect | None:
+        """Return what a read would show; None if the key has expired either way."""
+        expected, actual = time_ms < self.expected_until, time_ms < self.actual_until
+        if expected and actual:
+            return self.change
+        return "missing" if expected else "came-back" if actual else None
+
+
+class Lost(NamedTuple):
+    """An acknowledged write that was lost.
+
+    Attributes:
+        shown: The first operation that shows the loss.
+        losses: The keys that still differed then; empty if the write's effect is not known.
+    """
+
+    write: Done
+    shown: Done
+    losses: Mapping[bytes, KeyLoss] = {}
+
+    @property
+    def keys(self) -> Iterable[bytes]:
+        """The affected keys. A flush names none, so those of the read stand in for them."""
+        return self.losses or self.write.keys or self.shown.keys
+
+
+def visible(losses: Mapping[bytes, KeyLoss], op: Done) -> dict[bytes, KeyLoss]:
+    """Return the losses whose keys had not expired either way when an operation was answered."""
+    return {key: loss for key, loss in losses.items() if loss.effect_at(op.value[3]) is not None}
+
+
+class _Part:
+    """A field, member, element, value or TTL of a key.
+
+    Attributes:
+        writes: The writes because of which it differs from its value before the lost operations.
+    """
+
+    def __init__(self, before: Any) -> None:
+        self.writes: list[Done] = []
+        self._before = before  # for a list element: how many more there are than before
+
+    def change(self, op: Done, difference: Any, *, adds: bool) -> None:
+        if type(difference) is int:
+            self._count(op, difference)
+        elif difference[1] == self._before:
+            self.writes = []
+        else:
+            self.writes = [*self.writes, op] if adds else [op]
+
+    def _count(self, op: Done, more: int) -> None:
+        before, self._before = self._before, self._before + more
+        cancelled = min(abs(before), abs(more)) if before * more < 0 else 0
+        del self.writes[:cancelled]
+        self.writes += [op] * (abs(more) - cancelled)
+
+
+class _Key:
+    """The changes that the lost operations made to a key."""
+
+    def __init__(self, model: ServerModel, keyspace: Keyspace, key: bytes, absent: Any) -> None:
+        """`absent`: the copy of a key that does not exist."""
+        self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
+        self._first = self._current = keyspace.copy(key)
+        self._first_until = self._until = keyspace.lifetime(key)
+        self._last: Done | None = None
+        self._parts: dict[Hashable, _Part] = {}
+
+    def update(self, op: Done) -> None:
+        """Note that the key has changed or expired during an operation."""
+        after = self._keyspace.copy(self._key)
+        expired = op.is_read or 0 < self._until <= op.value[2]
+        if expired and self._last is not None:
+            self._change(self._last, self._absent, adds=False)
+        if not op.is_read:
+            self._change(op, after, adds=_adds(self._model, op, self._key))
+            self._until = self._keyspace.lifetime(self._key)
+
+    def _change(self, op: Done, after: Any, *, adds: bool) -> None:
+        differences = self._model.differences(self._current, after)
+        self._current = after
+        if differences is None:
+            self._parts.clear()
+        elif differences:
+            self._last = op
+        for name, difference in (differences or {}).items():
+            if name is None:  # the order of a list, whose elements are parts of their own
+                continue
+            if name not in self._parts:
+                self._parts[name] = _Part(0 if type(difference) is int else difference[0])
+            self._parts[name].change(op, difference, adds=adds)
+
+    def writes(self) -> list[Done]:
+        """Return the writes that still have an effect."""
+        found = [op for part in self._parts.values() for op in part.writes]
+        if not found and self._last and self._model.differences(self._first, self._current):
+            return [self._last]  # the same elements are in another order
+        return found
+
+    def loss(self) -> KeyLoss:
+        differences = self._model.differences(self._first, self._current) or {}
+        return KeyLoss(self._until, self._first_until, _change_of(differences))
+
+
+def _change_of(differences: Mapping[Hashable, Any]) -> Change:
+    """Classify the differences between a key without the lost writes and with them."""
+    kinds = {part[0] if isinstance(part, tuple) else part for part in differences}
+    if kinds == {TTL_PART}:
+        return "ttl-reverted"
+    if kinds == {PENDING_PART} and all(expected is None for _, expected in differences.values()):
+        return "pending-again"
+    if kinds and kinds <= {GROUP_PART, PENDING_PART}:
+        return "group-reverted"
+    return "reverted"
+
+
+def effective(
+    model: ServerModel,
+    keyspace: Keyspace,
+    execute: Callable[[Done], object],
+    lost: Iterable[Done],
+) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
+    """Return the acknowledged writes that still have an effect after all lost operations, each
+    with the keys that show it.
+
+    Args:
+        model: The model of the server.
+        keyspace: The state without the lost operations; afterwards the state with them.
+        execute: Executes an operation in the keyspace.
+        lost: The lost operations, in order of execution.
+    """
+    keys: dict[bytes, _Key] = {}
+    absent = model.keyspace().copy(b"")
+    for op in lost:
+        for key in keyspace.keys if op.whole else op.keys:
+            if key not in keys:
+                keys[key] = _Key(model, keyspace, key, absent)
+        keyspace.written.clear()
+        execute(op)
+        for key in keyspace.written:
+            if key in keys:
+                keys[key].update(op)
+    found: dict[Done, dict[bytes, KeyLoss]] = {}
+    for key, changes in keys.items():
+        if writes := [op for op in changes.writes() if op.known]:
+            loss = changes.loss()
+            for op in writes:
+                found.setdefault(op, {})[key] = loss
+    return list(found.items())
+
+
+def overwrites(model: ServerModel, op: Done, key: bytes) -> bool:
+    """Return whether an operation replaces a key regardless of its value."""
+    words, reply, *times = op.value
+    if op.whole:
+        return True
+    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
+        return False
+    keyspace = model.keyspace(op.keys)
+    keyspace.execute(op.f, (words, None, *times), False)
+    return key not in keyspace.unknown
+
+
+def _adds(model: ServerModel, op: Done, key: bytes) -> bool:
+    """Return whether an operation adds to the value of a key."""
+    words = op.value[0]
+    commands: Sequence[Any] = words[2] if words[0] == "EXEC" else (words,)
+    return any(
+        str(each[0]).upper() in ADDING and key in model.keys_of("write", each) for each in commands
+    )

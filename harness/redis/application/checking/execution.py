@@ -1,0 +1,94 @@
+"""Executes single operations in a keyspace, and undoes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import combinations
+from typing import Any, Final
+
+from harness.redis.application.checking.model import Keyspace
+from harness.redis.application.checking.operations import Done
+
+MAX_EXPIRING_KEYS: Final = 3  # of one command; each subset of them is tried as expired
+
+
+class Savepoint:
+    """A state to which a keyspace can be restored, if each key is saved before it is written.
+
+    Attributes:
+        saved: The earlier contents of the saved keys.
+        watches: The WATCHes that were in force.
+        broken: The WATCHes of which a key had changed.
+    """
+
+    __slots__ = ("_keyspace", "broken", "saved", "watches")
+
+    def __init__(self, keyspace: Keyspace, keys: Iterable[bytes] = ()) -> None:
+        self._keyspace = keyspace
+        self.saved: dict[bytes, Any] = {key: keyspace.copy(key) for key in keys}
+        self.watches = dict(keyspace.watches)
+        self.broken = set(keyspace.broken)
+
+    def save(self, keys: Iterable[bytes]) -> None:
+        """Save the keys that are not saved yet."""
+        for key in keys:
+            if key not in self.saved:
+                self.saved[key] = self._keyspace.copy(key)
+
+    def save_unnamed(self) -> None:
+        """Save the keys that the last operation's scripts used without naming them."""
+        for key, contents in self._keyspace.used.items():
+            self.saved.setdefault(key, contents)
+
+    def restore(self) -> None:
+        """Restore the saved keys and all WATCHes."""
+        self._keyspace.put_back(self.saved)
+        self._keyspace.watches, self._keyspace.broken = dict(self.watches), set(self.broken)
+
+    def undo_last(self) -> None:
+        """Undo the operation that was just executed, whose named keys were saved."""
+        self.save_unnamed()
+        self.restore()
+
+
+class Span(Savepoint):
+    """A savepoint with the operations that were executed since, in `done`."""
+
+    __slots__ = ("done",)
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        super().__init__(keyspace)
+        self.done: list[Done] = []
+
+    def add(self, later: Span) -> None:
+        """Append the span that follows this span."""
+        self.done += later.done
+        for key, contents in later.saved.items():
+            self.saved.setdefault(key, contents)
+
+
+def may_change(keyspace: Keyspace, op: Done) -> bool:
+    """Return whether an operation may change its keys. A read deletes expired keys."""
+    return not op.is_read or bool(keyspace.near(op.keys, 0, op.value[3]))
+
+
+def executed(keyspace: Keyspace, op: Done) -> bool:
+    """Execute an operation; return whether its reply is correct."""
+    keyspace.used.clear()
+    return keyspace.execute(op.f, op.value, op.known)
+
+
+def tried(keyspace: Keyspace, op: Done) -> bool:
+    """Execute an operation, with or without the keys that may have expired; return whether its
+    reply is correct. If not, the keyspace is unchanged."""
+    if not may_change(keyspace, op):
+        return executed(keyspace, op)  # avoids copying large values
+    savepoint = Savepoint(keyspace, op.keys)
+    expiring = keyspace.near(op.keys, *op.value[2:])[:MAX_EXPIRING_KEYS]
+    for count in range(len(expiring) + 1):
+        for expired in combinations(expiring, count):
+            keyspace.expire(expired)
+            if executed(keyspace, op):
+                return True
+            savepoint.undo_last()
+    return False

@@ -1,0 +1,104 @@
+"""Finds the reply that the model expected where the recorded reply is wrong, and the reason."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Container, Sequence
+from typing import Any, NamedTuple
+
+from harness.checkers.findings import ended
+from harness.history.operations import Pair
+from harness.history.sentences import counted
+from harness.redis.application.checking.execution import Savepoint, executed
+from harness.redis.application.checking.formatting import command_text, key_text, reply_text
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.replay import Replay
+
+
+class Expectation(NamedTuple):
+    """What the model expected of an operation in one valid order of the earlier operations.
+
+    Attributes:
+        reply: The expected reply as a text.
+        last_write: The last write to the operation's keys; None if there was none.
+        concurrent: The number of writes to these keys that were in flight.
+    """
+
+    reply: str
+    last_write: Done | None
+    concurrent: int
+
+    def reason(self, describe: Callable[[Pair], str]) -> str:
+        """Return why the reply was expected, as a clause. `describe`: formats a command."""
+        reason = "no recorded command had written the key"
+        if self.last_write is not None:
+            write = self.last_write.pair
+            reason = f"the last write was {describe(write)} at {ended(write)}"
+        if self.concurrent:
+            reason += f", and {counted(self.concurrent, 'concurrent write')} cannot explain it"
+        return reason
+
+
+def expectations(
+    model: ServerModel,
+    operations: Sequence[Done],
+    unknown: Collection[bytes],
+    wrong: Sequence[Done],
+    lost: Container[int],
+) -> dict[Done, Expectation]:
+    """Return what was expected of wrong replies, as far as a replay shows it.
+
+    Args:
+        model: The model of the server.
+        operations: The operations on one database, in order of invocation.
+        unknown: The keys that may have had a value before them.
+        wrong: The operations whose replies are wrong.
+        lost: The calls of lost writes, which are left out.
+    """
+    end = max((op.ret for op in wrong), default=0)
+    replay = _Expecting(model, model.keyspace(unknown), wrong)
+    replay.run([op for op in operations if op.call < end and op.call not in lost])
+    return replay.found
+
+
+class _Expecting(Replay):
+    """A replay that notes the model's reply to some operations."""
+
+    def __init__(self, model: ServerModel, keyspace: Keyspace, wrong: Sequence[Done]) -> None:
+        super().__init__(model, keyspace)
+        self.found: dict[Done, Expectation] = {}
+        self._wrong = wrong
+        self._last_write: dict[bytes, Done] = {}
+
+    def _on_reply(self, op: Done) -> None:
+        for wrong in self._wrong:
+            if wrong.call == op.call and wrong.keys & op.keys and (reply := self._expected(op)):
+                writes = [self._last_write[key] for key in wrong.keys if key in self._last_write]
+                last = max(writes, key=lambda write: write.ret, default=None)
+                self.found[wrong] = Expectation(reply, last, len(self._state.concurrent_writes(op)))
+        super()._on_reply(op)
+
+    def _replayed(self, op: Done) -> None:
+        if op.f != "read":
+            self._last_write.update(dict.fromkeys(self._last_write if op.whole else op.keys, op))
+
+    def _expected(self, op: Done) -> str | None:
+        """Execute an operation and undo it. Return the model's reply, if it differs."""
+        keyspace, (words, reply) = self._state.keyspace, op.value[:2]
+        savepoint = Savepoint(keyspace, op.keys)
+        keyspace.expected = None
+        correct = executed(keyspace, op)
+        compared: Any = keyspace.expected
+        savepoint.undo_last()
+        if correct:
+            return None
+        if op.f == "exec" and savepoint.broken.intersection(words[1]):
+            return "nil (a watched key had changed)"
+        if words[0] != op.pair.value[1][0][0]:  # what a listing says about one key
+            return f"a reply {'without' if reply else 'with'} {key_text(min(op.keys))}"
+        if compared is None:
+            return "a run of the script with other commands" if op.is_scripted else None
+        if op.f != "exec":
+            return reply_text(compared[1])
+        is_wrong = compared not in zip(words[2], reply, strict=False)
+        return f"{reply_text(compared[1])} from {command_text(compared[0])}" if is_wrong else None

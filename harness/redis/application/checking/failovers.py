@@ -1,0 +1,650 @@
+"""Finds the writes that each failover lost, for all keys at once.
+
+With asynchronous replication, a new primary has the old primary's writes up to some point, the
+*cut*, and none after it. One cut explains all losses of a failover, so it is found once and not for
+each key: the old primary's operations are undone, the last one first, until the new primary's
+replies can follow. Each primary's operations are replayed in their own order, even where two
+primaries replied at the same time.
+
+This explains a history but proves nothing. `search` must show for at least one key that no order
+explains the replies without a loss.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, pairwise
+from typing import Final, NamedTuple
+
+import msgspec
+
+from harness.checkers.durability.promotions import SEEN_LATE_NS
+from harness.history.columns import OPEN
+from harness.redis.application.checking.effects import KeyLoss, Lost, effective, overwrites, visible
+from harness.redis.application.checking.execution import (
+    Savepoint,
+    Span,
+    executed,
+    may_change,
+    tried,
+)
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.replay import Replay
+
+EXISTENCE_READS: Final = frozenset({"EXISTS", "TYPE"})
+MAX_ROUNDS: Final = 40  # replays of a term, each after another rollback
+CUTS_NEAR_FAULT: Final = 64  # cuts that are tried backwards from the start of a fault
+FAULT_DELAY_NS: Final = 50_000_000  # until a fault has taken effect
+# Budgets of a shard, in executed operations.
+MAX_EXECUTED_PER_START: Final = 50_000  # for the cuts from one starting point
+MAX_EXECUTED: Final = 100_000  # for all cuts in the order of the replay
+MAX_SEARCHED: Final = 30_000  # for the cuts that need another order
+SCRIPT_COST: Final = 20  # operations that take as long as a script
+SEARCH_WINDOW: Final = 128  # operations before a cut whose order a search may change
+SEARCHES_PER_START: Final = 24
+MAX_ALTERNATIVES: Final = 3  # concurrent writes that are tried as the first lost write
+Changes = Sequence[tuple[int, str, str | None]]  # since when, in ns, a shard has had which primary
+Groups = Mapping[bytes, tuple[set[bytes], list[Done]]]
+
+
+class _Start(NamedTuple):
+    """Where a backward search for a cut begins, as indexes into the log.
+
+    Attributes:
+        term: The first operation of the old primary's term.
+        cut: The first cut to try.
+        tries: The number of cuts to try.
+    """
+
+    term: int
+    cut: int
+    tries: int
+
+
+class Term(NamedTuple):
+    """The operations that one primary received, in order of invocation. `until`: when the next
+    primary was first seen, in ns."""
+
+    operations: list[Done]
+    until: int
+
+
+class _Use(NamedTuple):
+    """An operation of a new primary on a key, with the key's lifetime just before it."""
+
+    ret: int
+    op: Done
+    lifetime: int
+
+
+class Explained(msgspec.Struct):
+    """The explanation of a history by failovers.
+
+    Attributes:
+        lost: The lost acknowledged writes.
+        stale: The stale reads that a replaced primary served.
+        left: The operations that no failover undid.
+        unexplained: Those of them whose replies remain unexplained.
+    """
+
+    lost: list[Lost] = []
+    stale: list[Done] = []
+    left: list[Done] = []
+    unexplained: list[Done] = []
+
+
+class _Trial(Replay):
+    """A replay that can be undone. It treats a connection's operations on different keys as
+    independent, because an unexplained reply on other keys would move the cut too far back."""
+
+    def __init__(
+        self, model: ServerModel, keyspace: Keyspace, former: Container[int], *, searches: bool
+    ) -> None:
+        """`former`: the calls of the operations that only old primaries can have executed."""
+        super().__init__(
+            model, keyspace, searches=searches, may_execute=self._may_execute, independent_keys=True
+        )
+        self._former = former
+        self._touched: set[bytes] = set()  # by the current primary
+        self._executed = Span(keyspace)
+
+    def _on_reply(self, op: Done) -> None:
+        super()._on_reply(op)
+        if not op.is_read:
+            self._touched |= op.keys
+
+    def _may_execute(self, op: Done) -> bool:
+        """An old primary's write can only precede the current primary's writes to its keys."""
+        return op.call not in self._former or self._touched.isdisjoint(op.keys)
+
+    def _finalize(self, spans: Sequence[Span]) -> None:
+        for span in spans:
+            self._executed.add(span)
+
+    def roll_back(self) -> list[Done]:
+        """Restore the keyspace, and return the executed operations in order."""
+        self._finalize(self._state.spans)
+        self._executed.restore()
+        return self._executed.done
+
+
+class _Log:
+    """The operations that the primaries of a shard executed, with the data to undo each."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self.keyspace = keyspace
+        self.done: list[Done] = []
+        self._savepoints: list[Savepoint] = []
+
+    def execute(self, op: Done) -> bool:
+        """Execute an operation; return whether its reply is correct. If not, its keys become
+        unknown."""
+        keyspace = self.keyspace
+        near = keyspace.near(op.keys, *op.value[2:])
+        changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
+        savepoint = Savepoint(keyspace, changed)
+        keyspace.written.clear()
+        correct = (tried if near else executed)(keyspace, op)
+        if not correct:
+            savepoint.save(op.keys)
+            keyspace.forget(op.keys)
+        self.done.append(op)
+        savepoint.save_unnamed()
+        self._savepoints.append(savepoint)
+        return correct
+
+    def undo(self) -> Done:
+        self._savepoints.pop().restore()
+        return self.done.pop()
+
+    def redo(self, undone: Sequence[Done]) -> None:
+        """Execute undone operations again; they are given with the last one first."""
+        for op in reversed(undone):
+            self.execute(op)
+
+
+class Failovers:
+    """Explains the operations on a database by the writes that each new primary lacked."""
+
+    def __init__(self, model: ServerModel, changes: Changes, faults: Sequence[int]) -> None:
+        """`faults`: the start times of the faults, in ns."""
+        self._model = model
+        self._changes = changes
+        self._faults = faults
+
+    def occurred(self, operations: Sequence[Done]) -> bool:
+        """Return whether some shard's operations were answered in more than one term."""
+        return any(len(terms) > 1 for terms in terms_of(operations, self._changes))
+
+    def explain(self, operations: Sequence[Done], unknown: Iterable[bytes]) -> Explained:
+        """Explain operations, given in order of invocation. `unknown`: the keys whose initial value
+        is unknown."""
+        found = Explained()
+        discarded: set[int] = set()
+        for terms in terms_of(operations, self._changes):
+            shard = _Shard(self._model, _Log(self._model.keyspace(unknown)), self._faults)
+            for term in terms:
+                shard.add_term(term)
+            found.lost += shard.lost
+            found.stale += shard.stale
+            found.unexplained += shard.unexplained
+            discarded.update(map(id, shard.discarded))
+        found.left = [op for op in operations if id(op) not in discarded]
+        return found
+
+
+class _Shard:
+    """The successive primaries of a shard. `discarded`: the operations that failovers undid."""
+
+    def __init__(self, model: ServerModel, log: _Log, faults: Sequence[int]) -> None:
+        self.lost: list[Lost] = []
+        self.stale: list[Done] = []
+        self.unexplained: list[Done] = []
+        self.discarded: list[Done] = []
+        self._model = model
+        self._log = log
+        self._faults = faults
+        self._open: list[Done] = []  # the unanswered operations
+        self._former: set[int] = set()  # the calls of those that were sent to old primaries
+        self._unseen: list[tuple[Done, dict[bytes, KeyLoss]]] = []  # lost, but not yet shown
+        self._unexplainable: set[tuple[bool, int]] = set()  # calls that no rollback explains
+        self._executed = 0  # operations, in search of cuts
+        self._searched = 0  # operations, in searches around cuts
+        self._reordered = 0  # how often such a search succeeded
+        self._terms: list[tuple[int, int]] = []  # the first index in the log, and the end in ns
+
+    def add_term(self, term: Term) -> None:
+        """Replay the next primary's term, rolling back earlier terms as far as necessary."""
+        known = [op for op in term.operations if op.known]
+        self._former.update(op.call for op in self._open)
+        self._open += [op for op in term.operations if not op.known]
+        before = len(self.discarded)
+        self._undo_after(min((op.ret for op in known), default=OPEN))
+        searches = False
+        for _ in range(MAX_ROUNDS):
+            trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+            operations = sorted([*known, *self._unexecuted()], key=lambda op: op.call)
+            trial.run(operations)
+            order = _in_real_time(trial.roll_back())
+            if not trial.unexplained:
+                break
+            more = [*operations, *trial.listing_reads]
+            rolled_back = (
+                self._rolled_back(more, trial.unexplained, whole=True)
+                or self._rolled_back(more, trial.unexplained, whole=False)
+                or self._lost_all(more)
+            )
+            if searches and not rolled_back:
+                break
+            searches = not rolled_back
+        self.unexplained += trial.unexplained
+        self._terms.append((len(self._log.done), term.until))
+        self._apply_and_report(self.discarded[before:], order)
+        touched = set[bytes]().union(*(op.keys for op in order if not op.is_read))
+        self._open = [
+            op for op in self._open if op.call not in self._former or touched.isdisjoint(op.keys)
+        ]
+
+    def _undo_after(self, end: int) -> None:
+        """Undo the operations that were invoked after the new primary's first reply."""
+        done = self._log.done
+        first = next((i for i, op in enumerate(done) if op.call > end), len(done))
+        while len(done) > first:
+            self.discarded.append(self._log.undo())
+
+    def _unexecuted(self) -> list[Done]:
+        done = set(map(id, self._log.done))
+        return [op for op in self._open if id(op) not in done]
+
+    def _rolled_back(
+        self, operations: Sequence[Done], unexplained: Sequence[Done], *, whole: bool
+    ) -> bool:
+        """Roll back the operations that contradict some replies; return whether the log changed.
+
+        The last term is tried first. An earlier failover may have lost writes that nobody has read
+        until now.
+
+        Args:
+            operations: The operations of the new primary.
+            unexplained: Those whose replies are unexplained.
+            whole: All its operations must follow, not only those up to the unexplained reply. That
+                is impossible if two failovers have lost writes to the same keys.
+        """
+        log, before, reordered = self._log, len(self.discarded), self._reordered
+        groups = _groups(operations)
+        first: dict[int, Done] = {}  # by group of keys; its cut may explain the others
+        for op in unexplained:
+            if op.keys and (whole, op.call) not in self._unexplainable:
+                first.setdefault(id(groups[next(iter(op.keys))]), op)
+        unexplained = list(first.values())
+        later_terms: list[tuple[int, list[Done]]] = []  # the terms of later primaries
+        while unexplained and self._terms:
+            groups = _groups(
+                [*chain.from_iterable(members for _, members in later_terms), *operations]
+            )
+            (start, until), left = self._terms.pop(), []
+            starts = self._starts(start, until)
+            known = len(self.discarded)
+            cut: dict[int, bool] = {}  # by group; later terms may have joined groups
+            for suspect in unexplained:
+                keys, members = groups[next(iter(suspect.keys))]
+                if id(members) in cut:
+                    left += [] if cut[id(members)] else [suspect]
+                    continue
+                group = id(members)
+                end = OPEN - 1 if whole else suspect.ret
+                members = [op for op in members if op.call < end]
+                undone = len(self.discarded)
+                cut[group] = (
+                    self._cut(starts, keys, members, end)
+                    or (not later_terms and self._advance_cut(known, keys, members, end))
+                    or (whole and self._cut_with_search(self._starts(start, until), keys, members))
+                )
+                if not cut[group]:
+                    left.append(suspect)
+                if len(self.discarded) != undone:
+                    starts = self._starts(start, until)
+            unexplained = left
+            members = [log.undo() for _ in range(len(log.done) - start)]
+            later_terms.insert(0, (until, members[::-1]))
+        for until, members in later_terms:
+            self._terms.append((len(log.done), until))
+            for op in members:
+                log.execute(op)
+        self._unexplainable.update((whole, op.call) for op in unexplained)
+        return len(self.discarded) > before or self._reordered > reordered
+
+    def _lost_all(self, operations: Sequence[Done]) -> bool:
+        """Undo everything, if only an empty server explains the new primary's replies."""
+        undone = [self._log.undo() for _ in range(len(self._log.done))]
+        if undone and self._can_follow(operations, OPEN - 1):
+            self.discarded += undone
+            self._terms = [(0, until) for _, until in self._terms]
+            return True
+        self._log.redo(undone)
+        return False
+
+    def _retain_concurrent(self, undone: list[Done], keys: set[bytes]) -> list[Done]:
+        """Execute again the undone operations that may have preceded the first lost one.
+
+        The replay orders concurrent operations on different keys arbitrarily, so the writes that a
+        replica received need not be a prefix of its order. An operation must be lost only if it
+        follows a lost one in real time, on its connection or on one of its keys.
+
+        Args:
+            undone: The operations that were just undone, the last one first.
+            keys: The keys whose replies show the loss.
+
+        Returns:
+            The operations that remain lost, the last one first.
+        """
+        lost, lost_keys = list[Done](), set(keys)
+        first_reply, connections = OPEN, set[int]()
+        for op in reversed(undone):
+            follows = op.call > first_reply or op.connection in connections or op.whole
+            if lost and not follows and lost_keys.isdisjoint(op.keys):
+                self._log.execute(op)
+                continue
+            lost.append(op)
+            lost_keys |= op.keys
+            connections.add(op.connection)
+            first_reply = -1 if op.whole else min(first_reply, op.ret)
+        return lost[::-1]
+
+    def _cut(
+        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done], until: int
+    ) -> bool:
+        """Roll the log back until later operations on some keys can follow; return whether they
+        can. If not, the log is unchanged."""
+        if self._executed > MAX_EXECUTED:
+            return False
+        if self._can_follow(later, until, searches=True):
+            return True
+        for start in starts:
+            limit = min(self._executed + MAX_EXECUTED_PER_START, MAX_EXECUTED)
+            undone: list[Done] = []
+            for _ in self._cuts(start, keys, undone) if self._executed <= limit else ():
+                if self._can_follow(later, until):
+                    self.discarded += self._retain_concurrent(undone, keys)
+                    return True
+                if self._executed > limit:
+                    break
+            self._executed += len(undone)
+            self._log.redo(undone)
+        return False
+
+    def _cut_with_search(
+        self, starts: Iterable[_Start], keys: set[bytes], later: Sequence[Done]
+    ) -> bool:
+        """Like `_cut`, but also search for another order of the operations around each cut.
+
+        The old primary's replies may allow several orders of concurrent writes, of which only the
+        new primary's replies show the real one.
+        """
+        for start in starts:
+            undone: list[Done] = []
+            cuts = self._cuts(start._replace(tries=SEARCHES_PER_START), keys, undone)
+            for _ in cuts if self._searched <= MAX_SEARCHED else ():
+                for also_lost in ([], *([op] for op in self._maybe_last(start, keys))):
+                    if self._reorder(later, also_lost):
+                        self.discarded += self._retain_concurrent([*undone, *also_lost], keys)
+                        return True
+                if self._searched > MAX_SEARCHED:
+                    break
+            self._searched += len(undone)
+            self._log.redo(undone)
+        return False
+
+    def _cuts(self, start: _Start, keys: set[bytes], undone: list[Done]) -> Iterator[None]:
+        """Roll the log back by one operation on some keys at a time, and yield at each cut.
+        `undone` receives the undone operations, the last one first."""
+        log = self._log
+        while len(log.done) > start.cut:
+            undone.append(log.undo())
+        for _ in range(start.tries):
+            yield
+            if len(log.done) == start.term:
+                return
+            while len(log.done) > start.term:
+                undone.append(log.undo())
+                if undone[-1].whole or not keys.isdisjoint(undone[-1].keys):
+                    break
+
+    def _maybe_last(self, start: _Start, keys: set[bytes]) -> list[Done]:
+        """Return the logged writes to some keys that may have been executed after the last one."""
+        found: list[Done] = []
+        last_call, connections, is_last = -1, set[int](), True
+        for op in reversed(self._log.done[max(start.term, len(self._log.done) - SEARCH_WINDOW) :]):
+            if not op.is_read and not keys.isdisjoint(op.keys):
+                if not is_last and op.ret > last_call and op.connection not in connections:
+                    found.append(op)
+                is_last = False
+            last_call = max(last_call, op.call)
+            connections.add(op.connection)
+        return found[:MAX_ALTERNATIVES]
+
+    def _reorder(self, later: Sequence[Done], without: Sequence[Done]) -> bool:
+        """Reorder the end of the log, without some operations, so that later operations can follow.
+        Return whether that is possible; if not, the log is unchanged."""
+        log = self._log
+        window = [log.undo() for _ in range(min(len(log.done), SEARCH_WINDOW))][::-1]
+        in_window = set(window).difference(without)
+        trial = _Trial(self._model, log.keyspace, (), searches=True)
+        trial.run(sorted({*in_window, *later}, key=lambda op: op.call), OPEN - 1)
+        order = trial.roll_back()
+        self._searched += len(order) + SCRIPT_COST * sum(op.f == "script" for op in order)
+        self._reordered += not trial.unexplained
+        for op in (
+            window if trial.unexplained else _in_real_time([op for op in order if op in in_window])
+        ):
+            log.execute(op)
+        return not trial.unexplained
+
+    def _advance_cut(
+        self, known: int, keys: set[bytes], members: Sequence[Done], until: int
+    ) -> bool:
+        """Move an earlier group's cut forward until these operations can follow too; if they never
+        can, change nothing. Any cut before its first write explains a group of keys, and an early
+        one may have been tried first. `known`: the length of `discarded` before these cuts."""
+        log, back = self._log, list[Done]()
+        while len(self.discarded) > known:
+            back.append(self.discarded.pop())
+            log.execute(back[-1])
+            touches = back[-1].whole or not keys.isdisjoint(back[-1].keys)
+            if touches and self._can_follow(members, until):
+                return True
+        while back:
+            log.undo()
+            self.discarded.append(back.pop())
+        return False
+
+    def _starts(self, start: int, until: int) -> list[_Start]:
+        """Return where to search for a term's cut: at each fault that may have interrupted
+        replication, the last one first, and then at the end of the term."""
+        done = self._log.done
+        times = [_time(op) for op in done[start:]]
+        faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
+        places = [
+            start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
+        ]
+        near_faults = [_Start(start, place, CUTS_NEAR_FAULT) for place in places]
+        return [*near_faults, _Start(start, len(done), len(done))]
+
+    def _can_follow(self, members: Sequence[Done], until: int, *, searches: bool = False) -> bool:
+        trial = _Trial(self._model, self._log.keyspace, self._former, searches=searches)
+        trial.run(members, until)
+        order = trial.roll_back()
+        scripts = sum(op.f == "script" for op in order)
+        self._executed += len(order) + SCRIPT_COST * scripts
+        return not trial.unexplained
+
+    # --- reporting
+
+    def _apply_and_report(self, discarded: Sequence[Done], order: Sequence[Done]) -> None:
+        """Execute the operations of a primary, and find the earlier losses that they show."""
+        log = self._log
+        self._unseen += effective(self._model, log.keyspace, log.execute, reversed(discarded))
+        for _ in discarded:
+            log.undo()
+        late = _late_reads(
+            order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
+        )
+        later: dict[bytes, list[_Use]] = {key: [] for _, losses in self._unseen for key in losses}
+        for place, op in enumerate(order):
+            for key in later if op.whole else op.keys:
+                if key in later and op.known:
+                    later[key].append(_Use(op.ret, op, log.keyspace.lifetime(key)))
+            log.execute(op)
+            self.stale += [read for read in late.get(place, ()) if not executed(log.keyspace, read)]
+        for uses in later.values():
+            uses.sort(key=_reply_index)
+        unseen, self._unseen = self._unseen, []
+        for write, losses in unseen:
+            self._find_reader(write, losses, later)
+
+    def _find_reader(
+        self, write: Done, losses: Mapping[bytes, KeyLoss], later: Mapping[bytes, list[_Use]]
+    ) -> None:
+        """Report a lost write if the new primary used one of its keys before the key expired or was
+        overwritten. `later`: the uses of each key, in the order of their replies."""
+        readers, remaining = [], {}
+        for key, loss in losses.items():
+            op, remaining[key] = self._next_use(write, key, loss, later[key])
+            if op is None:
+                continue
+            if remaining[key].effect_at(op.value[3]) is None or overwrites(self._model, op, key):
+                del remaining[key]
+            else:
+                readers.append(op)
+        if readers:
+            first = min(readers, key=_reply_index)
+            self.lost.append(Lost(write, first, visible(remaining, first)))
+        elif remaining:
+            self._unseen.append((write, remaining))
+
+    def _next_use(
+        self, write: Done, key: bytes, loss: KeyLoss, uses: Sequence[_Use]
+    ) -> tuple[Done | None, KeyLoss]:
+        """Return the first operation that overwrites a key or should have seen a write to it, and
+        the loss at that moment. A stale primary may acknowledge the write long after the new
+        primary first used the key."""
+        for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
+            op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)
+            exists = now.effect_at(op.value[3]) == now.change
+            if exists and op.value[0][0] in EXISTENCE_READS:
+                continue
+            if op.call > write.ret or overwrites(self._model, op, key):
+                return op, now
+        return None, loss
+
+
+def _reply_index(op: Done | _Use) -> int:
+    return op.ret
+
+
+def _in_real_time(order: Sequence[Done]) -> list[Done]:
+    """Return an equivalent order that respects real time across keys, too.
+
+    A replay that reorders the operations on some keys moves them behind those on other keys. Here
+    each operation gets the latest position that its reply and its successors on its keys allow.
+    """
+    next_on: dict[bytes, int] = {}
+    positions: dict[Done, int] = {}
+    earliest = next_flush = OPEN
+    for op in reversed(order):
+        successors = [earliest] if op.whole else [next_on.get(key, OPEN) for key in op.keys]
+        positions[op] = position = min(op.ret, next_flush, *successors)
+        next_on.update(dict.fromkeys(op.keys, position))
+        earliest = min(earliest, position)
+        next_flush = position if op.whole else next_flush
+    return sorted(order, key=positions.__getitem__)
+
+
+def _late_reads(order: Sequence[Done], reads: Sequence[Done]) -> Mapping[int, Sequence[Done]]:
+    """Return the old primary's reads that began after a write of the new primary had completed, by
+    the index of that write. Reads that overlap another write are left out: they may be correct."""
+    writes: dict[bytes, list[int]] = {}
+    for place, op in enumerate(order if reads else ()):
+        if not op.is_read:
+            for key in op.keys:
+                writes.setdefault(key, []).append(place)
+    found: dict[int, list[Done]] = {}
+    for read in reads:
+        places = sorted(place for key in read.keys for place in writes.get(key, ()))
+        before = [place for place in places if order[place].ret < read.call]
+        if before and not any(
+            order[place].call < read.ret and order[place].ret > read.call for place in places
+        ):
+            found.setdefault(max(before), []).append(read)
+    return found
+
+
+def _groups(operations: Iterable[Done]) -> Groups:
+    """Return for each key the keys that operations connect it with, and these operations."""
+    groups: dict[bytes, tuple[set[bytes], list[Done]]] = {}
+    for op in operations:
+        members = {id(groups[key]): groups[key] for key in op.keys if key in groups}
+        keys, done = max(members.values(), key=lambda each: len(each[0]), default=(set(), []))
+        one = next((each for each in members.values() if each[0] is keys), (keys, done))
+        for other in members.values():
+            if other is not one:
+                keys |= other[0]
+                done += other[1]
+        keys |= op.keys
+        done.append(op)
+        for key in keys if len(members) > 1 else op.keys:
+            groups[key] = one
+    for _, done in {id(each): each for each in groups.values()}.values():
+        done.sort(key=lambda op: op.call)
+    return groups
+
+
+# --- terms
+
+
+def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
+    """Return for each shard the terms of its primaries, in order."""
+    times: dict[str, list[int]] = {}
+    for op in operations:
+        if op.known:
+            times.setdefault(op.node, []).append(_time(op))
+    for members in times.values():
+        members.sort()
+    named = {node for _, _, node in changes}
+    shard = changes[0][1] if changes else ""
+    others = [(members[0], shard, node) for node, members in times.items() if node not in named]
+    changes = sorted([*changes, *others], key=lambda change: change[0])
+    begins: dict[str | None, list[tuple[int, int]]] = {}
+    last: dict[str, int] = {}  # by shard
+    terms = [Term([], OPEN) for _ in changes]
+    for number, (since, node_shard, node) in enumerate(changes):
+        begin = -1
+        if node in begins:
+            begin = _begin(times.get(node or "", ()), changes[last[node_shard]][0], since)
+        if node_shard in last:
+            terms[last[node_shard]] = Term([], since)
+        last[node_shard] = number
+        begins.setdefault(node, []).append((begin, number))
+    for op in operations:
+        node_begins = begins.get(op.node, [(-1, 0)])
+        at = bisect_right(node_begins, (_time(op), len(changes))) - 1
+        terms[node_begins[max(0, at)][1]].operations.append(op)
+    return [
+        [term for term, change in zip(terms, changes, strict=True)
+         if change[1] == name and term.operations]
+        for name in last
+    ]  # fmt: skip
+
+
+def _begin(times: Sequence[int], after: int, until: int) -> int:
+    """Return when a former primary began its new term: after its longest silence since another node
+    took over."""
+    end = until + SEEN_LATE_NS
+    bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
+    return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
+
+
+def _time(op: Done) -> int:
+    return op.pair.invoke.time if op.pair.done is None else op.pair.done.time

@@ -1,0 +1,251 @@
+"""Finds the writes whose loss a script could have seen without contradicting the model.
+
+If the model cannot interpret a script to its end, the results of the script's commands are not
+checked, and its writes are taken from its trace. Such a script can read stale data, and the
+evidence can then be replaced, moved, deleted or left to expire.
+
+So the loss of each write at risk is simulated: after the fault, its keys revert to their values
+before the write, and the later operations are executed on them. The loss is *hidden* if such a
+script gets another result and no reply contradicts it. That needs no list of reading or replacing
+commands, and covers every command that the model knows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.checkers.durability.write_risk import RiskWindow
+from harness.redis.application.checking.effects import ADDING
+from harness.redis.application.checking.execution import tried
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+
+# The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
+MAX_STEPS: Final = 20_000
+STEPS_PER_OPERATION: Final = 2
+# After these commands, values that differed still differ. Omitting a command only costs time.
+_PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ADDING)})
+_TTL_UNITS_MS: Final = {b"EXPIRE": 1000, b"PEXPIRE": 1}
+Commands = Callable[[Done], Iterable[Sequence[bytes]]]
+Results = Sequence[tuple[Sequence[bytes], str | None]]
+
+
+class _Loss(msgspec.Struct, eq=False):
+    """The simulated loss of a write.
+
+    Attributes:
+        values: Copies of the keys that differ without the write.
+        seen: A script has got another result because of the loss.
+    """
+
+    write: Done
+    window: RiskWindow
+    values: dict[bytes, Any]
+    seen: bool = False
+
+
+class _Step(msgspec.Struct):
+    """An operation in the history without a loss, with copies of its keys before and after it."""
+
+    op: Done
+    before: dict[bytes, Any]
+    after: dict[bytes, Any]
+    results: Results
+    is_explained: bool
+
+
+def hidden_losses(
+    model: ServerModel,
+    order: Sequence[Done],
+    *,
+    partial: Collection[Done],
+    at_risk: Mapping[Done, Sequence[RiskWindow]],
+    commands_of: Commands,
+    unknown: Iterable[bytes],
+) -> dict[Done, frozenset[bytes]]:
+    """Return the writes whose loss may be hidden, each with the affected keys.
+
+    Args:
+        model: The model of the server.
+        order: The operations on one database, in the order in which the replay executed them.
+        partial: Those with a script that was not interpreted to its end.
+        at_risk: The writes that a fault could have lost, with the windows that contain them.
+        commands_of: Returns the commands that an operation and its scripts executed.
+        unknown: The keys that may have had a value before the first operation.
+    """
+    if not partial or not at_risk:
+        return {}
+    keys = _connected(order, {key for op in partial for key in op.keys})
+    order = [op for op in order if op.whole or not keys.isdisjoint(op.keys)]
+    last = max((i for i, op in enumerate(order) if op in partial), default=-1)
+    if not any(op in at_risk for op in order[: max(last, 0)]):
+        return {}
+    simulation = _Simulation(model, model.keyspace(unknown), order, commands_of)
+    for position, op in enumerate(order):
+        if position > last and not simulation.has_seen_losses:
+            break
+        windows = at_risk.get(op, ()) if position < last else ()
+        simulation.execute(position, op, keys if op.whole else op.keys, windows)
+    return simulation.finish()
+
+
+class _Simulation:
+    """Executes a history without losses, and beside it with the loss of each write at risk."""
+
+    def __init__(
+        self, model: ServerModel, keyspace: Keyspace, order: Sequence[Done], commands_of: Commands
+    ) -> None:
+        self._model, self._keyspace = model, keyspace
+        self._end_ms = max(op.value[3] or op.value[2] for op in order)
+        self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
+        self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}  # before their fault
+        self._active: dict[bytes, dict[_Loss, None]] = {}  # by key
+        self._seen: set[_Loss] = set()  # the active losses that a script has seen
+        self._hidden: dict[Done, frozenset[bytes]] = {}
+        self._last_flush = max((i for i, op in enumerate(order) if op.whole), default=-1)
+        self._last_replaced = {
+            key: position
+            for position, op in enumerate(order)
+            for command in commands_of(op)
+            for key in self._replaced_by(command, op)
+        }
+
+    @property
+    def has_seen_losses(self) -> bool:
+        return bool(self._seen)
+
+    def finish(self) -> dict[Done, frozenset[bytes]]:
+        for loss in list(self._seen):
+            self._end(loss, is_hidden=True)
+        return self._hidden
+
+    def execute(
+        self, position: int, op: Done, keys: Collection[bytes], windows: Sequence[RiskWindow]
+    ) -> None:
+        """Execute the next operation. `windows`: those in which it is at risk."""
+        keyspace = self._keyspace
+        for window, node in [*self._pending]:
+            if op.known and (_node(op) != node or _time(op) >= window.visible_at):
+                for loss in self._pending.pop((window, node)):
+                    current = {key: keyspace.copy(key) for key in loss.values}
+                    self._update(loss, dict(loss.values), current, position - 1)
+        losses = {loss: None for key in keys for loss in self._active.get(key, ())}
+        before = {key: keyspace.copy(key) for key in keys} if losses or windows else {}
+        keyspace.unchecked_results = [] if losses else None
+        is_explained = tried(keyspace, op)
+        if not is_explained:
+            keyspace.forget(keys)
+        if losses:
+            after = {key: keyspace.copy(key) for key in keys}
+            step = _Step(op, before, after, keyspace.unchecked_results or (), is_explained)
+            for loss in losses:
+                self._follow(loss, step, position)
+        for window in windows:
+            pending = self._pending.setdefault((window, _node(op)), [])
+            pending.append(_Loss(op, window, dict(before)))
+
+    def _follow(self, loss: _Loss, step: _Step, position: int) -> None:
+        """Execute an operation on the keys as they are after a loss."""
+        self._steps_left -= 1
+        if self._steps_left < 0:
+            self._end(loss, is_hidden=True)
+            return
+        op, scratch = step.op, self._model.keyspace()
+        scratch.put_back({key: loss.values.get(key, copy) for key, copy in step.before.items()})
+        results: list[tuple[Sequence[bytes], str | None]] = []
+        scratch.unchecked_results = results
+        # An operation that the fault could have lost too, or that has no reply, proves nothing.
+        is_optional = not op.known or contains(loss.window, op)
+        if not tried(scratch, op):
+            if is_optional:
+                return
+            if step.is_explained:
+                self._end(loss, is_hidden=False)
+                return
+            scratch.forget(step.before)
+        if results != list(step.results) or any(
+            result is None and not loss.values.keys().isdisjoint(keys) for keys, result in results
+        ):
+            loss.seen = True
+            self._seen.add(loss)
+        elif is_optional:
+            return
+        self._update(loss, {key: scratch.copy(key) for key in step.before}, step.after, position)
+
+    def _update(
+        self, loss: _Loss, values: Mapping[bytes, Any], lossless: Mapping[bytes, Any], position: int
+    ) -> None:
+        """Store the values that some keys have with a loss, after the operation at a position."""
+        for key, value in values.items():
+            states = [self._model.state_of({key: v}, ((), ())) for v in (value, lossless[key])]
+            is_known = not any(map(self._model.is_open, states))
+            if is_known and states[0] == states[1]:
+                loss.values.pop(key, None)
+                self._active.get(key, {}).pop(loss, None)
+            elif is_known and self._stays_different(key, value, lossless[key], position):
+                self._end(loss, is_hidden=False)
+                return
+            else:
+                loss.values[key] = value
+                self._active.setdefault(key, {})[loss] = None
+        if not loss.values:
+            self._end(loss, is_hidden=loss.seen)
+
+    def _stays_different(self, key: bytes, value: Any, lossless: Any, position: int) -> bool:
+        """Return whether a key's values differ until the end, so that the final read shows it."""
+        if max(self._last_replaced.get(key, -1), self._last_flush) > position:
+            return False
+        scratch = self._model.keyspace()
+        for copy in (value, lossless):
+            scratch.put_back({key: copy})
+            if 0 < scratch.lifetime(key) <= self._end_ms:
+                return False
+        return self._model.values_differ(value, lossless)
+
+    def _replaced_by(self, command: Sequence[bytes], op: Done) -> Iterable[bytes]:
+        """Return the keys on which a command may remove the difference between two values."""
+        name, use = command[0].upper(), None if op.f == "other" else self._model.use_of(command)
+        if op.f == "read" or name in _PRESERVING or (use is not None and not use[0]):
+            return ()
+        if name in _TTL_UNITS_MS and len(command) > 2 and command[2].isdigit():
+            expires_ms = op.value[2] + int(command[2][:20]) * _TTL_UNITS_MS[name]
+            if expires_ms - self._model.slack_ms > self._end_ms:
+                return ()
+        return op.keys if use is None or name.startswith((b"EVAL", b"FCALL")) else use[1]
+
+    def _end(self, loss: _Loss, *, is_hidden: bool) -> None:
+        self._seen.discard(loss)
+        for key in loss.values:
+            self._active.get(key, {}).pop(loss, None)
+        if is_hidden:
+            self._hidden[loss.write] = loss.write.keys or frozenset(loss.values)
+
+
+def contains(window: RiskWindow, op: Done) -> bool:
+    """Return whether an operation was answered within a window."""
+    return window.start <= _time(op) < window.end and window.node in (None, _node(op))
+
+
+def _connected(operations: Iterable[Done], keys: set[bytes]) -> set[bytes]:
+    """Return some keys, and the keys that operations on several keys connect with them."""
+    groups: dict[bytes, list[frozenset[bytes]]] = {}
+    for group in {frozenset(op.keys) for op in operations if len(op.keys) > 1}:
+        for key in group:
+            groups.setdefault(key, []).append(group)
+    found, stack = set(keys), list(keys)
+    while stack:
+        for group in groups.pop(stack.pop(), ()):
+            stack += group - found
+            found |= group
+    return found
+
+
+def _node(op: Done) -> str | None:
+    return (op.pair.done or op.pair.invoke).node
+
+
+def _time(op: Done) -> int:
+    return (op.pair.done or op.pair.invoke).time

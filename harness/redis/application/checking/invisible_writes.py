@@ -1,0 +1,119 @@
+"""Finds the writes that the model follows, but whose loss contradicts no reply."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done
+
+UNREAD_RECORDS: Final = "idempotency records, which are not read"
+LISTED_CONSUMER: Final = "a deleted consumer that may have been created again"
+UNREAD_TTL: Final = "a final read without TTLs"
+UNREAD_GROUPS: Final = "a final read without consumer groups"
+_TTL_READS: Final = frozenset({b"EXPIRETIME", b"PEXPIRETIME", b"PTTL", b"TTL"})
+_TTL_WRITES: Final = frozenset(
+    {b"EXPIRE", b"EXPIREAT", b"GETEX", b"PERSIST", b"PEXPIRE", b"PEXPIREAT"}
+)
+_TTL_OPTIONS: Final = frozenset({b"EX", b"EXAT", b"PSETEX", b"PX", b"PXAT", b"SETEX"})
+_GROUP_WRITES: Final = frozenset(b"XACK XAUTOCLAIM XCLAIM XGROUP XNACK XREADGROUP XSETID".split())
+# State that a read of the value does not show: the commands that write it, the commands that read
+# it, and the reason to report.
+_METADATA: Final = (
+    (_TTL_WRITES, _TTL_READS, UNREAD_TTL),
+    ({b"H" + name for name in _TTL_WRITES}, {b"H" + name for name in _TTL_READS}, UNREAD_TTL),
+    (_GROUP_WRITES, {b"XINFO"}, UNREAD_GROUPS),
+)
+# Operations on a key in order, each with the commands that it and its scripts executed on that key.
+KeyHistory = Sequence[tuple[Done, Sequence[Sequence[bytes]]]]
+
+
+def may_be_invisible(command: Sequence[bytes]) -> bool:
+    """Return whether `invisible_writes` may yield a command, so that the history must keep it."""
+    names = [word.upper() for word in command[:2]]
+    return names[0] == b"XIDMPRECORD" or names == [b"XGROUP", b"DELCONSUMER"]
+
+
+def invisible_writes(history: KeyHistory) -> Iterator[tuple[Done, str]]:
+    """Yield the writes that even a complete final read does not check, each with the reason.
+
+    The model accepts consumers that it does not expect, because a blocked XREADGROUP creates one
+    even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer is gone.
+    """
+    consumers: dict[bytes, Any] = {}  # by group: the last reply to XINFO CONSUMERS
+    for op, commands in reversed(history):
+        for command in commands:
+            name = command[0].upper()
+            if name == b"XIDMPRECORD":
+                yield op, UNREAD_RECORDS
+            elif name in (b"XINFO", b"XGROUP") and len(command) > 3:
+                action = command[1].upper()
+                if action == b"CONSUMERS" and op.f == "read":
+                    consumers.setdefault(command[3], op.value[1])
+                elif action == b"DELCONSUMER" and _lists(consumers.get(command[3]), command[-1]):
+                    yield op, LISTED_CONSUMER
+
+
+def unread_metadata(
+    model: ServerModel, key: bytes, history: KeyHistory, visible_at: Callable[[Done], int | None]
+) -> Iterator[tuple[Done, str]]:
+    """Yield the writes at risk whose TTL or consumer group nothing read after the fault, each with
+    the reason. Earlier releases read only values at the end of a run.
+
+    Args:
+        model: The model of the server.
+        key: A key that exists at the end.
+        history: The answered operations on it.
+        visible_at: Returns from when a read shows the loss of a write; None if it was not at risk.
+    """
+    read_at = {  # by command: the start of its last read
+        command[0].upper(): op.pair.invoke.time
+        for op, commands in history
+        if op.is_read
+        for command in commands
+    }
+    unread = [
+        (position, writes, reason)
+        for position, (op, commands) in enumerate(history)
+        if (since := visible_at(op)) is not None
+        for writes, reads, reason in _METADATA
+        if all(read_at.get(name, -1) < since for name in reads)
+        and (writes is _TTL_WRITES or any(each[0].upper() in writes for each in commands))
+    ]
+    if not unread:
+        return
+    backwards = reversed(range(len(history)))
+    replaced = next((i for i in backwards if _stored(model, key, history[i][0]) is not None), -1)
+    for position, writes, reason in unread:
+        op, commands = history[position]
+        if position > replaced and any(each[0].upper() in writes for each in commands):
+            yield op, reason
+        elif position == replaced and _may_only_change_ttl(model, key, history[: position + 1]):
+            yield op, UNREAD_TTL
+
+
+def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) -> bool:
+    """Return whether the last operation stores a value that a key with a TTL has had before."""
+    words = (word.upper() for _, commands in history for each in commands for word in each)
+    if (_TTL_WRITES | _TTL_OPTIONS).isdisjoint(words):
+        return False
+    last = _stored(model, key, history[-1][0])
+    earlier = (_stored(model, key, op) for op, _ in reversed(history[:-1]))
+    return any(each is not None and not model.values_differ(each, last) for each in earlier)
+
+
+def _stored(model: ServerModel, key: bytes, op: Done) -> Any:
+    """Return a copy of a key after a write that replaces it regardless of its value; else None."""
+    if op.f in ("read", "other") or (op.f == "exec" and op.value[1] is None):
+        return None
+    keyspace = model.keyspace(op.keys)
+    keyspace.execute(op.f, (op.value[0], None, *op.value[2:]), False)
+    return None if key in keyspace.unknown else keyspace.copy(key)
+
+
+def _lists(reply: Any, consumer: bytes) -> bool:
+    """Return whether a reply to XINFO CONSUMERS, which has one character per byte, lists one."""
+    return type(reply) is tuple and any(
+        type(each) is tuple and each[:2] == ("name", consumer.decode("latin-1")) for each in reply
+    )

@@ -1,0 +1,222 @@
+"""Explains a reply by operations in flight that the server executed first.
+
+Three strategies are tried, the cheapest first: whole pipelines, the order that the replies of
+identical commands imply, and a bounded depth-first search.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import Final
+
+from harness.history.columns import OPEN
+from harness.redis.application.checking.execution import Savepoint, executed, tried
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.preconditions import preconditions
+from harness.redis.application.checking.replay_state import ReplayState
+
+MAX_ATTEMPTS: Final = 200  # operations that one depth-first search executes
+DECREMENTS: Final = ("DECR", "DECRBY")  # other commands that count return increasing numbers
+Sighting = tuple[int, int]  # the position of a reply in the history, and an index within the reply
+NEVER_SEEN: Final[Sighting] = OPEN, 0
+
+
+class Lookahead:
+    """Executes operations before their replies arrive."""
+
+    def __init__(self, state: ReplayState) -> None:
+        self._state = state
+        self._attempts_left = 0
+        self._follows_sightings = True
+        self._trail: list[tuple[Done, Savepoint]] = []  # executed to explain the current reply
+
+    @cached_property
+    def _sightings(self) -> dict[int, Sighting]:
+        """See `first_sightings`. Most short replays end before they need them."""
+        return first_sightings(self._state.operations)
+
+    def explains(self, op: Done) -> bool:
+        """Execute an operation after operations in flight; return whether its reply is correct."""
+        state = self._state
+        writes = sorted(state.concurrent_writes(op), key=lambda o: o.ret)
+        if state.pipelines.is_pipelined(op) and state.reexecutions_left > 0 and self._batched(op):
+            self._commit(op)
+            return True
+        if self._ordered_by_replies(op, writes):
+            state.spans[-1].done.append(op)
+            return True
+        for self._follows_sightings in (True, False):
+            self._attempts_left = MAX_ATTEMPTS
+            if self._search(op, frozenset({op.connection})):
+                self._commit(op)
+                return True
+            if not any(o.call in self._sightings for o in writes):
+                break
+        return False
+
+    # --- whole pipelines
+
+    def _batched(self, op: Done) -> bool:
+        """Execute each pipeline without interleaving, as servers usually do.
+
+        The pipelines are tried in the order in which they were sent, and then in the reverse order
+        of their replies, because Redis replies to the last connection first.
+        """
+        early = self._state.early
+        unexecuted = (
+            [o for o in pipeline if o.known and o.call not in early]
+            for pipeline in self._state.pipelines.by_connection()
+        )
+        pipelines = sorted(filter(None, unexecuted), key=lambda pipeline: pipeline[0].call)
+        if self._execute_pipelines(op, pipelines):
+            return True
+        pipelines.sort(key=lambda pipeline: -pipeline[0].ret)
+        return self._execute_pipelines(op, pipelines)
+
+    def _execute_pipelines(self, op: Done, pipelines: Iterable[list[Done]]) -> bool:
+        """Execute pipelines up to that of an operation, skipping those with incorrect replies."""
+        for pipeline in pipelines:
+            start, self._attempts_left = len(self._trail), len(pipeline)
+            if not all(map(self._attempt, pipeline)):
+                self._undo(start)
+            if pipeline[0].connection == op.connection:
+                break
+        if op.call in self._state.early:
+            return True
+        self._undo(0)
+        return False
+
+    # --- the order that replies imply
+
+    def _ordered_by_replies(self, op: Done, writes: Sequence[Done]) -> bool:
+        """Execute an operation after concurrent writes with the same command, in the order that
+        their replies imply. Those writes have correct replies, so they stay even on failure."""
+        state = self._state
+        same = [o for o in writes if o.known and o.value[0][0] == op.value[0][0]]
+        if type(op.value[1]) is int and str(op.value[0][0]).upper() not in DECREMENTS:
+            same.sort(key=lambda o: o.value[1] if type(o.value[1]) is int else 0)
+        while not (holds := self._precondition_holds(op)):
+            write = None if holds is None else next(filter(self._precondition_holds, same), None)
+            if write is None or state.sent_before(write):
+                return False
+            same.remove(write)
+            state.save(write)
+            executed(state.keyspace, write)
+            state.early.add(write.call)
+            state.spans[-1].done.append(write)
+        correct = executed(state.keyspace, op)
+        state.add_unnamed_keys(op)
+        return correct
+
+    def _precondition_holds(self, op: Done) -> bool | None:
+        """Return whether an operation would get its reply now; None if only executing it shows."""
+        keyspace, times = self._state.keyspace, op.value[2:]
+        reads = preconditions(op.f, *op.value[:2]) if op.known and len(op.keys) == 1 else []
+        if not reads or keyspace.near(op.keys, *times):
+            return None
+        return any(keyspace.execute("read", (*read, *times), True) for read in reads)
+
+    # --- depth-first search
+
+    def _search(self, op: Done, waiting: frozenset[int]) -> bool:
+        """Execute a pipeline up to an operation, and the concurrent writes that its replies need.
+        On failure, the keyspace is unchanged. `waiting`: the connections whose operations must
+        follow this operation."""
+        start = len(self._trail)
+        for each in (*self._state.sent_before(op), op):
+            while not self._attempt(each):
+                if not self._execute_enabling_write(each, waiting) and not any(
+                    self._search(write, waiting | {write.connection})
+                    for write in self._candidates(each, waiting)
+                ):
+                    self._undo(start)
+                    return False
+        return True
+
+    def _execute_enabling_write(self, op: Done, waiting: frozenset[int]) -> bool:
+        """Execute a write after which an operation gets its reply; return whether there is one."""
+        start = len(self._trail)
+        for write in self._candidates(op, waiting):
+            if self._search(write, waiting | {write.connection}):
+                if self._attempt(op):
+                    self._undo(len(self._trail) - 1)
+                    return True
+                self._undo(start)
+        return False
+
+    def _candidates(self, op: Done, waiting: frozenset[int]) -> Iterator[Done]:
+        """Yield the concurrent writes that may explain a reply, in the order of their sightings."""
+        writes = [o for o in self._state.concurrent_writes(op) if o.connection not in waiting]
+        writes.sort(key=lambda o: (self._sighting(o), o.ret))
+        for write in writes:
+            if self._attempts_left > 0 and (
+                not self._follows_sightings
+                or all(self._sighting(o) >= self._sighting(write) for o in (*writes, op))
+            ):
+                yield write
+
+    def _sighting(self, op: Done) -> Sighting:
+        return self._sightings.get(op.call, NEVER_SEEN)
+
+    # --- the trail
+
+    def _attempt(self, op: Done) -> bool:
+        """Execute an operation early if its reply is correct now; return whether it is."""
+        if self._attempts_left == 0:
+            return False
+        self._attempts_left -= 1
+        state, keyspace = self._state, self._state.keyspace
+        state.save(op)
+        savepoint = Savepoint(keyspace, keyspace.keys if op.whole else op.keys)
+        if not tried(keyspace, op):
+            return False
+        savepoint.save_unnamed()
+        self._trail.append((op, savepoint))
+        state.add_unnamed_keys(op)
+        state.early.add(op.call)
+        state.spans[-1].done.append(op)
+        return True
+
+    def _undo(self, start: int) -> None:
+        """Undo the trail from an index on."""
+        self._state.reexecutions_left -= len(self._trail) - start
+        while len(self._trail) > start:
+            op, savepoint = self._trail.pop()
+            savepoint.restore()
+            self._state.early.remove(op.call)
+            self._state.spans[-1].done.pop()
+
+    def _commit(self, op: Done) -> None:
+        """Keep the trail that explains an operation's reply."""
+        self._trail.clear()
+        self._state.early.remove(op.call)
+
+
+def first_sightings(operations: Sequence[Done]) -> dict[int, Sighting]:
+    """Return for each write, by call, where its last argument first appeared in a reply.
+
+    This hints at the order of concurrent writes: the order in which elements entered a queue shows
+    only when they leave it.
+    """
+    seen: dict[tuple[bytes, str], Sighting] = {}
+    scanned: dict[tuple[bytes, int], int] = {}  # equal long replies are often one object
+    for op in operations:
+        reply = op.value[1]
+        if op.known and len(op.keys) == 1 and op.f != "exec":
+            (key,) = op.keys
+            if type(reply) is tuple:
+                if scanned.get((key, id(reply)), OPEN) <= op.ret:
+                    continue
+                scanned[key, id(reply)] = op.ret
+            for i, text in enumerate(reply if type(reply) is tuple else (reply,)):
+                if type(text) is str and seen.get((key, text), NEVER_SEEN) > (op.ret, i):
+                    seen[key, text] = op.ret, i
+    found = {}
+    for op in operations:
+        argument = op.value[0][-1]
+        if not op.is_read and len(op.keys) == 1 and type(argument) is str:
+            (key,) = op.keys
+            if (key, argument) in seen:
+                found[op.call] = seen[key, argument]
+    return found

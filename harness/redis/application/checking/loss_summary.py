@@ -1,0 +1,237 @@
+"""Summarizes an application's lost writes by their effect on its keys.
+
+An application loses writes by the thousand, and the reader wants to know which data is affected. So
+the writes are grouped by the term of the primary that acknowledged them, and their keys by name
+pattern and effect: "4 session:* keys reverted". Long-lived keys come first, since a lost cache
+entry matters less than a lost order.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from harness.checkers.durability.promotions import Promotions, promoted
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.redis.application.checking.effects import Effect, Lost
+from harness.redis.application.checking.formatting import describe_command, key_text
+
+MAX_GROUPS: Final = 8  # of keys, for each term
+MAX_GROUPS_IN_LINE: Final = 4
+MAX_KEYS: Final = 1000  # that are listed of each group
+MAX_PATTERN_CHARS: Final = 48
+NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
+_TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
+_VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
+_REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # as in a UUID
+_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
+_VERBS: Final = {  # for one key, and for several
+    "missing": ("is missing", "are missing"),
+    "reverted": ("reverted", "reverted"),
+    "came-back": ("came back", "came back"),
+    "ttl-reverted": ("lost a TTL change", "lost a TTL change"),
+    "group-reverted": ("lost a consumer group change", "lost consumer group changes"),
+    "pending-again": ("has entries that are pending again", "have entries that are pending again"),
+    None: ("lost a write", "lost writes"),
+}
+
+
+class Alike(msgspec.Struct, kw_only=True):
+    """Keys with similar names on which lost writes had the same effect.
+
+    Attributes:
+        name: The pattern of their names, with * for the parts that differ.
+        count: The number of keys.
+        keys: The first `MAX_KEYS` of them.
+        writes: The number of lost writes to them.
+        first: The first of these writes.
+        effect: What the loss did to the keys; None if that is not known.
+        ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
+    """
+
+    name: str
+    count: int = 0
+    keys: list[str] = []
+    writes: int = 0
+    first: str
+    effect: Effect | None = None
+    ttl_s: int | None = None
+
+    @property
+    def ttl(self) -> str:
+        """The longest TTL as a text; empty if it is not known."""
+        if self.ttl_s is None:
+            return "none" if self.effect else ""
+        unit, seconds = next((each for each in _UNITS if self.ttl_s >= 2 * each[1]), ("s", 1))
+        return f"{round(self.ttl_s / seconds)} {unit}"
+
+    def __str__(self) -> str:
+        name = self.keys[0] if self.count == 1 else self.name
+        if len(name) > MAX_PATTERN_CHARS or not name.isprintable():
+            name = self.name[:MAX_PATTERN_CHARS].encode("unicode_escape").decode()
+            name += "…" * (len(self.name) > MAX_PATTERN_CHARS)
+        deleted, verb = "deleted " * (self.effect == "came-back"), _VERBS[self.effect]
+        if self.count == 1:
+            return f"the {deleted}key {name} {verb[0]}"
+        return f"{self.count:,} {deleted}{name} keys {verb[1]}"
+
+
+class Term(msgspec.Struct, kw_only=True):
+    """The lost writes that a node acknowledged during one term as the primary.
+
+    Attributes:
+        from_s: When the first of them was acknowledged.
+        until_s: When the last of them was acknowledged.
+        next: The next primary and when it was promoted; the same node if it restarted.
+        faults: The faults that were active meanwhile, each with its number and start time.
+        alike: The groups of affected keys, long-lived keys first.
+        others: The number of keys in further groups.
+    """
+
+    node: str
+    from_s: float
+    until_s: float
+    writes: int
+    next: tuple[str, float] | None
+    faults: list[tuple[str, int, float]]
+    alike: list[Alike]
+    others: int = 0
+
+    @property
+    def acknowledged(self) -> str:
+        begin, end = f"{self.from_s:.3f} s", f"{self.until_s:.3f} s"
+        when = f"at {end}" if begin == end else f"from {begin} to {end}"
+        return f"acknowledged by {self.node} {when}"
+
+    @property
+    def during(self) -> str:
+        """The preposition for the faults, which may have ended before a stale primary's writes."""
+        return "after" if self.next is not None and self.next[1] < self.from_s else "during"
+
+    @property
+    def then(self) -> str:
+        """A clause that names the next primary; empty if none is known."""
+        return "" if self.next is None else promoted(self.node, *self.next)
+
+    def __str__(self) -> str:
+        faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
+        during = f", {self.during} {faults}" if faults else ""
+        effects = described(self.alike, MAX_GROUPS_IN_LINE, self.others)
+        writes = counted(self.writes, "write")
+        return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
+
+
+def described(groups: Sequence[Alike], most: int, others: int = 0) -> str:
+    """Return `4 session:* keys reverted, 2 deleted cart:* keys came back, and 7 other keys lost
+    writes`. `most`: groups to name; `others`: keys in groups that are not passed."""
+    others += sum(group.count for group in groups[most:])
+    rest = [f"and {counted(others, 'other key')} lost writes"] if others else []
+    return ", ".join([*map(str, groups[:most]), *rest])
+
+
+def alike(key: str) -> str:
+    """Return the name of a key with * for each random token and each part that has a digit."""
+    return _REPEATED.sub("*", _VARIES.sub("*", _TOKEN.sub("*", key)))
+
+
+def terms(
+    recorded: Recorded, lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
+) -> list[Term]:
+    """Return distinct lost writes, by term. `describe`: formats a command."""
+    promotions = Promotions(recorded)
+    by_term: dict[tuple[str, int], list[Lost]] = {}
+    for each in sorted(lost, key=_acknowledged):
+        node = (each.write.pair.done or each.write.pair.invoke).node or ""
+        by_term.setdefault((node, promotions.term(node, _acknowledged(each))), []).append(each)
+    found = []
+    for (node, _), writes in by_term.items():
+        begin, end = writes[0].write.pair.invoke.time, _acknowledged(writes[-1])
+        shown = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
+        after, groups = successor(promotions, node, begin, shown), key_groups(writes, describe)
+        if after is not None:  # the faults of interest are those that led to the promotion
+            begin, end = min(begin, after[0]), after[0]
+        found.append(
+            Term(
+                node=node,
+                from_s=_acknowledged(writes[0]) / 1e9,
+                until_s=_acknowledged(writes[-1]) / 1e9,
+                writes=len(writes),
+                next=None if after is None else (after[1], after[0] / 1e9),
+                faults=list(_active_faults(recorded, begin, end)),
+                alike=groups[:MAX_GROUPS],
+                others=sum(group.count for group in groups[MAX_GROUPS:]),
+            )
+        )
+    return found
+
+
+def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple[int, str] | None:
+    """Return when which node replaced the node that acknowledged a lost write. That was before the
+    write if the node was a stale primary. `sent`, `shown`: the times of the write and the read."""
+    return promotions.instead(node, sent) or promotions.after(node, sent, shown)
+
+
+def key_groups(
+    lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
+) -> list[Alike]:
+    """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
+    of a similar lifetime the largest group."""
+    groups: dict[tuple[str, Effect | None], Alike] = {}
+    group_of: dict[bytes, Alike] = {}
+    for each in lost:
+        counted_in = set[int]()
+        for key in sorted(each.keys):
+            group, loss = group_of.get(key), each.losses.get(key)
+            if group is None:
+                text, effect = key_text(key), loss and loss.effect_at(each.shown.value[3])
+                name = alike(text)
+                if (name, effect) not in groups:
+                    first = describe(each.write.pair)
+                    groups[name, effect] = Alike(name=name, first=first, effect=effect, ttl_s=0)
+                group = group_of[key] = groups[name, effect]
+                group.count += 1
+                if len(group.keys) < MAX_KEYS:
+                    group.keys.append(text)
+            group.writes += id(group) not in counted_in
+            counted_in.add(id(group))
+            ttl_s = _ttl_s(each, key)
+            group.ttl_s = None if ttl_s is None or group.ttl_s is None else max(ttl_s, group.ttl_s)
+    return sorted(
+        groups.values(),
+        key=lambda group: (-_magnitude(group.ttl_s), -group.count, -(group.ttl_s or 0)),
+    )
+
+
+def longevity(lost: Lost) -> float:
+    """Return a number that is greater for a lost write to longer-lived keys."""
+    return max((_magnitude(_ttl_s(lost, key)) for key in lost.keys), default=0)
+
+
+def _ttl_s(lost: Lost, key: bytes) -> int | None:
+    """Return for how long a key lives after a lost write; None if it has no TTL."""
+    loss = lost.losses.get(key)
+    if loss is None:
+        return None
+    seconds: int = round((max(loss.expected_until, loss.actual_until) - lost.write.value[2]) / 1000)
+    return None if seconds > NO_TTL_S else max(seconds, 0)
+
+
+def _magnitude(ttl_s: int | None) -> float:
+    return math.inf if ttl_s is None else len(str(ttl_s))
+
+
+def _acknowledged(lost: Lost) -> int:
+    return (lost.write.pair.done or lost.write.pair.invoke).time
+
+
+def _active_faults(recorded: Recorded, begin: int, end: int) -> Iterator[tuple[str, int, float]]:
+    for fault, healed in recorded.events.faults():
+        until = None if healed is None else healed.ended or healed.time
+        if fault.happened and fault.time <= end and (until is None or until >= begin):
+            yield fault.what.fault, fault.what.number, fault.time / 1e9

@@ -1,0 +1,135 @@
+"""The recorded operations of an application, in the form that its checks use."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.history.application_events import VERIFIED
+from harness.history.columns import OPEN, freeze
+from harness.history.operations import NO_REPLY, Pair
+from harness.redis.application.checking.formatting import connection_of
+from harness.redis.application.checking.model import ServerModel
+
+NO_CONNECTION: Final = -1
+FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
+_CALLS: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
+
+
+class Done(msgspec.Struct, eq=False, gc=False):
+    """An operation that was executed, or may have been.
+
+    Attributes:
+        value: The command, its reply, and the Unix times in ms of the request and the reply.
+        known: Whether a reply arrived.
+        call: The position of the request in the history.
+        ret: The position of the reply; OPEN without a reply.
+        keys: The keys that it uses.
+        whole: Whether it is a flush, which uses all keys.
+        pair: The operation as it was recorded.
+        connection: NO_CONNECTION for a SCAN iteration, which other commands may interrupt.
+    """
+
+    f: str
+    value: Any
+    known: bool
+    call: int
+    ret: int
+    keys: frozenset[bytes]
+    whole: bool
+    pair: Pair
+    connection: int
+
+    @property
+    def is_read(self) -> bool:
+        return self.f == "read" and self.value[0][0] != "WATCH"
+
+    @property
+    def node(self) -> str:
+        """The node that received it; empty if that is not known."""
+        return (self.pair.done.node if self.pair.done is not None else None) or ""
+
+    @property
+    def is_scripted(self) -> bool:
+        """Whether it runs a script, which may use keys that it does not name."""
+        if self.f == "exec":
+            return any(str(words[0]).startswith(_CALLS) for words in self.value[0][2])
+        return self.f == "script"
+
+    @property
+    def disconnected(self) -> bool:
+        """Whether the connection closed before the reply, so later commands got none either."""
+        done = self.pair.done
+        return not self.known and (done is None or done.error == NO_REPLY)
+
+
+def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[Done]]:
+    """Return the operations on each database, in order of invocation."""
+    found: dict[str, list[Done]] = {}
+    watched: dict[str, frozenset[bytes]] = {}
+    flushes: set[tuple[str, Any]] = set()  # by database and numbered command
+    frozen = _Frozen()
+    keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
+    for p in pairs:
+        known = p.type == "ok"
+        if p.type == "fail" or (p.invoke.f == "read" and not known):
+            continue
+        if p.done is not None and p.done.how == VERIFIED:
+            continue
+        group, value = p.value
+        database = str(group[0]) if type(group) in (list, tuple) else "0"  # [database, name]
+        op = _done(p, (freeze(value[0]), frozen.of(value[1]), *value[2:]), known, model)
+        op.keys = keys.setdefault(op.keys, op.keys)
+        words = op.value[0]
+        if words[0] == "WATCH":
+            watched[words[1]] = op.keys
+        elif words[0] == "EXEC":
+            op.keys = op.keys.union(*(watched.get(number, ()) for number in words[1]))
+        elif op.whole:  # a flush is recorded once for each group of keys
+            same = database, words
+            if same in flushes:
+                continue
+            flushes.add(same)
+        found.setdefault(database, []).append(op)
+    return found
+
+
+class _Frozen:
+    """Converts replies to hashable values. Replies that share a list share the result too."""
+
+    def __init__(self) -> None:
+        self._lists: dict[int, Any] = {}  # by the identity of the list, which its operation keeps
+
+    def of(self, reply: Any) -> Any:
+        if type(reply) is not list:
+            return freeze(reply)
+        known = self._lists.get(id(reply))
+        if known is None:
+            known = self._lists[id(reply)] = freeze(reply)
+        return known
+
+
+def _done(p: Pair, value: Any, known: bool, model: ServerModel) -> Done:
+    keys = frozenset(model.keys_of(p.invoke.f, value[0], value[1]))
+    ret = p.done.index if known and p.done is not None else OPEN
+    whole = value[0][0] in FLUSHES
+    connection = NO_CONNECTION if value[0][0] == "SCAN" else connection_of(p)
+    return Done(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
+
+
+def as_exists(listing: Done, key: bytes, *, exists: bool) -> Done:
+    """Return the presence or absence of a key in a listing as an EXISTS of that key."""
+    word = (key.decode("latin-1"),)
+    invoke, done = listing.pair.invoke, listing.pair.done
+    assert done is not None, "it was answered"
+    name = key.decode("utf-8", "backslashreplace")
+    description = [done.value[1][0], f"a reply {'with' if exists else 'without'} {name}"]
+    return replace(
+        listing,
+        value=(("EXISTS", word), int(exists), *listing.value[2:]),
+        keys=frozenset({key}),
+        pair=Pair(invoke, replace(done, value=[done.value[0], description])),
+    )

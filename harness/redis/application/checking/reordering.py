@@ -1,0 +1,210 @@
+"""Explains a reply by another order of the most recent operations on the same keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.linearizability.outcome import Budget
+from harness.redis.application.checking.execution import Span, tried
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.pipelines import decide, pipeline_keys
+from harness.redis.application.checking.replay_state import ReplayState
+
+SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)  # the numbers of spans that a search reorders
+MAX_MOVED_SPANS: Final = 6  # spans over which an operation may move
+MAX_REEXECUTED: Final = 2_000  # operations that are executed again to find the place of one
+STEPS_PER_OP: Final = 20
+MAX_FOLLOWING: Final = 32  # operations of its connection that move with it
+BUDGET: Final = Budget(configurations=2_000)
+MIN_CONFIGURATIONS: Final = 100  # of a search with pipelines
+SCRIPT_BUDGET: Final = Budget(configurations=200)  # as each step takes so much longer
+
+
+class Reordering:
+    """Executes the most recent operations in another order. `bound`: the operations whose order was
+    found without the other keys of their pipelines, which a full search must still check."""
+
+    def __init__(self, model: ServerModel, state: ReplayState) -> None:
+        self.bound: list[Done] = []
+        self._model = model
+        self._state = state
+        self._budget = BUDGET  # for pipelines
+        self._steps = 0  # the remaining budget of the searches with pipelines
+
+    def start(self, operations: Sequence[Done]) -> None:
+        """Start a replay of operations, given in order of invocation."""
+        self._steps = 1_000_000 + STEPS_PER_OP * len(operations)
+
+    def note_unexplained(self, op: Done) -> None:
+        """Note that no order explains an operation's reply."""
+        keys = self._connected_keys(
+            op, self._state.joined(len(self._state.spans)).done, pipelined=True
+        )
+        if keys != op.keys:
+            self.bound.append(replace(op, keys=keys))
+
+    def move_earlier(self, op: Done) -> bool:
+        """Execute an operation before others that were answered first, if that explains its reply.
+        The earlier commands of its pipeline move with it, and perhaps the later ones. If that
+        fails, the keyspace is restored."""
+        back = 2
+        while (
+            back < min(MAX_MOVED_SPANS, len(self._state.spans))
+            and self._state.spans[-back].done[0].ret > op.call
+        ):
+            back += 1
+        back = min(back, len(self._state.spans))
+        last = [each for span in self._state.spans[-back:] for each in span.done]
+        span = None
+        left = MAX_REEXECUTED
+        own: list[Done] = []  # of its connection
+        following = [o for o in self._state.pipelines.after(op) if o.call not in self._state.early][
+            :MAX_FOLLOWING
+        ]
+        for place in range(len(last) - 1, -1, -1):
+            other = last[place]
+            if other.connection == op.connection and other.call < op.call:
+                own.insert(0, other)
+                continue
+            if other.ret < min(each.call for each in (op, *own)):
+                break
+            if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
+                if min(left, self._state.reexecutions_left) <= 0:
+                    break
+                left -= len(last)
+                self._state.reexecutions_left -= len(last)
+                span = span or self._state.joined(back)
+                span.save(key for o in following for key in o.keys)
+                later = [each for each in last[place:] if each not in own]
+                for some in (following, []) if following else ([],):
+                    order = [*last[:place], *own, op, *some, *later]
+                    if self._reexecute(span, order):
+                        self._state.early.update(o.call for o in some)
+                        span.done = order
+                        self._state.spans[-back:] = [span]
+                        return True
+        if span is not None:
+            self._reexecute(span, last)
+        return False
+
+    def _reexecute(self, span: Span, order: Sequence[Done]) -> bool:
+        """Execute the operations of a span in another order; return whether all replies are
+        correct."""
+        span.restore()
+        return all(tried(self._state.keyspace, o) for o in order)
+
+    def search(self, op: Done) -> bool:
+        """Search for an order of the most recent operations that also explains a reply. Orders that
+        respect all pipelines are tried first."""
+        if self._search_spans(op, pipelined=True):
+            return True
+        bound = self._bound(op, self._state.joined(len(self._state.spans)))
+        return bool(bound) and self._search_spans(op, pipelined=False)
+
+    def _search_spans(self, op: Done, *, pipelined: bool) -> bool:
+        for back in SEARCH_DEPTHS:
+            if back > len(self._state.spans):
+                break
+            span = self._state.joined(back)
+            keys = self._connected_keys(op, span.done, pipelined=pipelined)
+            in_flight = {
+                o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
+            }
+            new = [
+                o
+                for o in in_flight.values()
+                if o.keys <= keys and o.call not in self._state.early and self._state.may_execute(o)
+            ]
+            some = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
+            if any(o.whole for o in some):
+                return False
+            if self._reorder_keys(op, span, keys, [*some, *(o for o in new if o is not op)]):
+                self._state.spans[-back:] = [span]
+                if not pipelined:
+                    self._note_bound(op, span)
+                return True
+        return False
+
+    def _note_bound(self, op: Done, span: Span) -> None:
+        if others := self._bound(op, span):
+            self.bound.append(replace(op, keys=op.keys | others))
+
+    def _bound(self, op: Done, span: Span) -> frozenset[bytes]:
+        """Return the other keys that pipelines connect with an operation's keys. Their operations
+        may refute the order that explains its reply."""
+        keys = self._connected_keys(op, span.done, pipelined=True)
+        return keys - self._connected_keys(op, span.done, pipelined=False)
+
+    def _connected_keys(
+        self, op: Done, others: Sequence[Done], *, pipelined: bool
+    ) -> frozenset[bytes]:
+        """Return an operation's keys and the keys that recent or pending operations connect with
+        them. `pipelined`: a pipeline connects keys, too."""
+        used = [o.keys for o in others]
+        if pipelined:
+            used += _writing_pipelines([*others, *self._state.pipelines])
+        keys, before = set(op.keys), 0
+        while len(keys) > before:
+            before = len(keys)
+            for some in used:
+                if not keys.isdisjoint(some):
+                    keys |= some
+            for key in list(keys):
+                for other in self._state.in_flight.get(key, {}).values():
+                    if other.known:
+                        keys |= other.keys
+        return frozenset(keys)
+
+    def _reorder_keys(
+        self, op: Done, span: Span, keys: frozenset[bytes], others: list[Done]
+    ) -> bool:
+        """Search for an order of a span's operations on some keys, and apply it if there is one."""
+        keyspace, model = self._state.keyspace, self._model
+        saved = {key: span.saved[key] if key in span.saved else keyspace.copy(key) for key in keys}
+        watches = tuple(
+            sorted((n, watched) for n, watched in span.watches.items() if watched & keys)
+        )
+        state = model.state_of(saved, (watches, tuple(sorted(span.broken))))
+        scripted = op.f == "script" or any(o.f == "script" for o in others)
+        pipelined = self._state.pipelines.is_pipelined(op)
+        budget = SCRIPT_BUDGET if scripted else BUDGET
+        if pipelined:
+            most = self._steps // (1 + len(others))
+            if most < MIN_CONFIGURATIONS:
+                return False
+            most = min(most, budget.configurations, self._budget.configurations)
+            budget = Budget(configurations=most)
+        operations, outcome = decide(model, state, [*others, op], op.ret, budget)
+        if pipelined:
+            self._steps -= outcome.configurations * len(operations)
+            # After a loss every search fails, so each failure halves the budget.
+            half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
+            self._budget = BUDGET if outcome.valid else Budget(configurations=half)
+        if outcome.valid is not True:
+            return False
+        for i in outcome.order:
+            each = operations[i]
+            state = model.step(state, each.f, each.value, each.known)
+        numbers = {n for n, watched in keyspace.watches.items() if watched & keys}
+        keyspace.watches = {n: i for n, i in keyspace.watches.items() if n not in numbers}
+        model.load(keyspace, state, keys)
+        executed = [operations[i] for i in outcome.order]
+        span.saved = {**saved, **span.saved}
+        span.done = [o for o in span.done if keys.isdisjoint(o.keys)] + executed
+        self._state.early.difference_update(o.call for o in operations)
+        self._state.early.update(o.call for o in executed if o.ret > op.ret)
+        return True
+
+
+def _writing_pipelines(operations: Sequence[Done]) -> list[frozenset[bytes]]:
+    """Return the keys of each pipeline that uses a written key. In other pipelines, such as those
+    of the final read, the order does not matter."""
+    writes = [op for op in operations if not op.is_read]
+    written = {key for op in writes for key in op.keys}
+    whole = any(op.whole for op in writes)
+    some = pipeline_keys(operations) if writes else []
+    return [keys for keys in some if whole or not written.isdisjoint(keys)]

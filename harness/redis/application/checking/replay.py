@@ -1,0 +1,184 @@
+"""Replays an application's operations in the order of their replies.
+
+That order respects real time, so the history is linearizable if the model returns the same replies.
+This takes microseconds for each operation, whereas a search keeps every state that it has visited.
+Most replies arrive in the order of execution. Where two do not, an operation in flight is executed
+first, or a short search reorders the last operations on the same keys. A reply that remains
+unexplained is not yet a violation: another order of much earlier operations may explain it (see
+`search`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from harness.history.columns import OPEN
+from harness.redis.application.checking.execution import Span, executed, tried
+from harness.redis.application.checking.lookahead import Lookahead
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done, as_exists
+from harness.redis.application.checking.reordering import Reordering
+from harness.redis.application.checking.replay_state import ReplayState
+from harness.redis.application.checking.unnamed_keys import UnnamedKeys
+
+OPS_PER_SPAN: Final = 16  # operations between two savepoints to which a search can return
+MAX_SPANS: Final = 32  # that can still be reordered
+# Commands after which it is known whether a key exists.
+SHOWING_EXISTENCE: Final = frozenset(
+    {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
+     "LPUSH", "MSET", "RPUSH", "SADD", "SCARD", "SET", "SETEX", "SMEMBERS", "TYPE", "UNLINK"}
+)  # fmt: skip
+
+
+class Replay:
+    """Replays the operations on one database.
+
+    Attributes:
+        unexplained: The operations whose replies it could not explain.
+        listing_reads: A read of a single key for each unexpected entry or omission in a listing.
+        miscounts: The DBSIZE operations with a wrong reply.
+    """
+
+    def __init__(
+        self,
+        model: ServerModel,
+        keyspace: Keyspace,
+        *,
+        searches: bool = True,
+        may_execute: Callable[[Done], bool] = lambda op: True,
+        independent_keys: bool = False,
+    ) -> None:
+        """`keyspace`: the initial state. `searches`: whether a short search may look for another
+        order. `may_execute`, `independent_keys`: see `ReplayState`."""
+        self.unexplained: list[Done] = []
+        self.listing_reads: list[Done] = []
+        self.miscounts: list[Done] = []
+        self._searches = searches
+        self._state = ReplayState(keyspace, may_execute, independent_keys=independent_keys)
+        self._lookahead = Lookahead(self._state)
+        self._reordering = Reordering(model, self._state)
+        self._unnamed = UnnamedKeys(keyspace)
+        # Keys whose existence may depend on the order of writes, with the last write's reply.
+        self._contended: dict[bytes, int] = {}
+
+    def run(self, operations: Sequence[Done], until: int = OPEN) -> None:
+        """Replay operations, given in order of invocation. With `until`, stop at that position or
+        at the first unexplained reply."""
+        state = self._state
+        state.start(operations)
+        self._reordering.start(operations)
+        calls = iter(operations)
+        following = next(calls, None)
+        for op in sorted((o for o in operations if o.known and o.ret <= until), key=_end):
+            if self.unexplained and until < OPEN:
+                return
+            while following is not None and following.call < op.ret:
+                state.begin(following)
+                self._unnamed.begin(following)
+                following = next(calls, None)
+            if op.call in state.early:
+                state.early.discard(op.call)
+            else:
+                self._on_reply(op)
+                if not op.keys:
+                    self._check_listing(op)
+            self._unnamed.end(op)
+            self._replayed(op)
+            state.end(op)
+
+    @property
+    def bound(self) -> list[Done]:
+        """See `Reordering`."""
+        return self._reordering.bound
+
+    @property
+    def written(self) -> set[bytes]:
+        """The keys that have changed."""
+        return self._state.keyspace.written
+
+    def _on_reply(self, op: Done) -> None:
+        """Execute an operation whose reply has just arrived."""
+        state, keyspace, reordering = self._state, self._state.keyspace, self._reordering
+        state.save(op)
+        in_flight = bool(state.flushes) or any(len(state.in_flight[key]) > 1 for key in op.keys)
+        self._note_order(op, in_flight=in_flight)
+        if in_flight or keyspace.near(op.keys, *op.value[2:]):
+            correct = self._lookahead.explains(op)
+        else:
+            correct = executed(keyspace, op)
+            state.add_unnamed_keys(op)
+            if correct:
+                state.spans[-1].done.append(op)
+        if not (
+            correct or reordering.move_earlier(op) or (self._searches and reordering.search(op))
+        ):
+            if op.is_scripted and not tried(keyspace, op):
+                state.add_unnamed_keys(op)
+            self.unexplained.append(op)
+            reordering.note_unexplained(op)
+            state.spans[-1].save(op.keys)
+            keyspace.forget(op.keys)
+            state.spans[-1].done.append(op)
+            self._finalize(state.spans)
+            state.spans = [Span(keyspace)]
+        if len(state.spans[-1].done) >= OPS_PER_SPAN:
+            state.spans.append(Span(keyspace))
+            self._finalize(state.spans[:-MAX_SPANS])
+            del state.spans[:-MAX_SPANS]
+
+    def _note_order(self, op: Done, *, in_flight: bool) -> None:
+        """Track the keys whose existence may depend on the order of concurrent writes, until an
+        operation that overlaps no other shows whether they exist."""
+        for key in op.keys if in_flight or self._contended else ():
+            last = self._contended.get(key, -1)
+            if not op.is_read and (in_flight or op.call < last):
+                self._contended[key] = max(op.ret, last)
+            elif (
+                op.call > last >= 0
+                and not in_flight
+                and str(op.value[0][0]).upper() in SHOWING_EXISTENCE
+            ):
+                del self._contended[key]
+
+    def _check_listing(self, listing: Done) -> None:
+        """Check a listing by the keys that it unexpectedly includes or omits."""
+        if listing.value[0][0] == "DBSIZE":
+            if not self.unexplained and not self._is_possible_count(listing):
+                self.miscounts.append(listing)
+            return
+        for key, exists in self._state.keyspace.listed(*listing.value[:2]):
+            if listing.call in self._state.in_flight.get(key, ()):
+                continue  # the read of this key is already among the operations
+            if exists and self._unnamed.may_come:
+                continue
+            read = as_exists(listing, key, exists=exists)
+            self.listing_reads.append(read)
+            self._state.open_keys(read)
+            self._on_reply(read)
+            self._state.close_keys(read)
+
+    def _is_possible_count(self, listing: Done) -> bool:
+        """Return whether the reply to DBSIZE is possible."""
+        last = [op for span in self._state.spans for op in span.done]
+        concurrent = [op for op in last if op.ret > listing.call]
+        if self._unnamed.may_come or (
+            last and len(concurrent) == len(last)
+        ):  # perhaps older ones too
+            return True
+        if self._state.flushes or any(op.whole for op in concurrent):
+            return True
+        unsure = set(self._contended).union(
+            self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
+        )
+        return self._state.keyspace.counts(listing.value[1], unsure)
+
+    def _replayed(self, op: Done) -> None:
+        """A hook that is called after each reply, while its operation still counts as in flight."""
+
+    def _finalize(self, spans: Sequence[Span]) -> None:
+        """A hook that receives the operations that no search will reorder any more."""
+
+
+def _end(op: Done) -> int:
+    return op.ret

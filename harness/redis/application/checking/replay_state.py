@@ -1,0 +1,119 @@
+"""The state of a replay: the keyspace, the operations in flight, and the most recent operations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from harness.redis.application.checking.execution import Span, may_change
+from harness.redis.application.checking.model import Keyspace
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.pipelines import Pipelines
+
+MIN_REEXECUTIONS: Final = 50_000
+REEXECUTIONS_PER_OP: Final = 5
+
+
+class ReplayState:
+    """The state that a replay shares with its strategies, `Lookahead` and `Reordering`.
+
+    Attributes:
+        operations: All operations of the replay, in order of invocation.
+        in_flight: The operations in flight, by key and call.
+        flushes: The flushes in flight, by call.
+        pipelines: The operations in flight, by connection.
+        early: The calls of the operations that were executed before their reply arrived.
+        spans: The most recently executed operations, which can still be reordered.
+        reexecutions_left: The remaining budget for executing operations more than once.
+    """
+
+    def __init__(
+        self, keyspace: Keyspace, may_execute: Callable[[Done], bool], *, independent_keys: bool
+    ) -> None:
+        """
+        Args:
+            keyspace: The initial state.
+            may_execute: Returns whether an operation in flight may still be executed.
+            independent_keys: An operation may overtake its connection's operations on other keys.
+        """
+        self.keyspace = keyspace
+        self.may_execute = may_execute
+        self.operations: Sequence[Done] = ()
+        self.in_flight: dict[bytes, dict[int, Done]] = {}
+        self.flushes: dict[int, Done] = {}
+        self.pipelines = Pipelines()
+        self.early: set[int] = set()
+        self.spans = [Span(keyspace)]
+        self.reexecutions_left = 0
+        self._independent_keys = independent_keys
+
+    def start(self, operations: Sequence[Done]) -> None:
+        """Start a replay of operations, given in order of invocation."""
+        self.operations = operations
+        self.reexecutions_left = MIN_REEXECUTIONS + REEXECUTIONS_PER_OP * len(operations)
+
+    def begin(self, op: Done) -> None:
+        """Note that an operation was sent."""
+        self.pipelines.begin(op)
+        if op.whole:
+            self.flushes[op.call] = op
+        self.open_keys(op)
+
+    def end(self, op: Done) -> None:
+        """Note that an operation's reply arrived."""
+        self.pipelines.end(op)
+        self.flushes.pop(op.call, None)
+        self.close_keys(op)
+
+    def open_keys(self, op: Done) -> None:
+        for key in op.keys:
+            self.in_flight.setdefault(key, {})[op.call] = op
+
+    def close_keys(self, op: Done) -> None:
+        for key in op.keys:
+            on_key = self.in_flight[key]
+            del on_key[op.call]
+            if not on_key:
+                del self.in_flight[key]
+
+    def add_unnamed_keys(self, op: Done) -> None:
+        """Add to an executed operation the keys that its scripts used without naming them."""
+        used = self.keyspace.used
+        for key in used.keys() - op.keys:
+            self.spans[-1].saved.setdefault(key, used[key])
+            self.in_flight.setdefault(key, {})[op.call] = op
+        if used:
+            op.keys |= used.keys()
+
+    def save(self, op: Done) -> None:
+        """Save the keys that an operation may write, so that it can be undone."""
+        if op.whole:
+            self.spans[-1].save(self.keyspace.keys)
+        elif may_change(self.keyspace, op):
+            self.spans[-1].save(op.keys)
+
+    def joined(self, count: int) -> Span:
+        """Return the last `count` spans as one span."""
+        spans, joined = self.spans[-count:], Span(self.keyspace)
+        joined.watches, joined.broken = spans[0].watches, spans[0].broken
+        for span in spans:
+            joined.add(span)
+        return joined
+
+    def concurrent_writes(self, op: Done) -> list[Done]:
+        """Return the unexecuted writes in flight on an operation's keys."""
+        found = {o.call: o for key in op.keys for o in self.in_flight.get(key, {}).values()}
+        found |= self.flushes
+        found.pop(op.call, None)
+        return [
+            o
+            for o in found.values()
+            if o.call not in self.early and not o.is_read and self.may_execute(o)
+        ]
+
+    def sent_before(self, op: Done) -> list[Done]:
+        """Return the unexecuted operations that precede an operation in its pipeline."""
+        earlier = [o for o in self.pipelines.before(op) if o.call not in self.early]
+        if self._independent_keys:
+            return [o for o in earlier if not o.keys.isdisjoint(op.keys)]
+        return earlier

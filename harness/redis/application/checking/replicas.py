@@ -1,0 +1,100 @@
+"""The check `replica-values`: replicas return only values that the application wrote.
+
+A replica may lag without limit, and after a failover it may have writes that the new primary never
+had. So its reads are not ordered with the other operations. But it can only return a value that the
+application had sent to that key before, in a command that was not refused.
+
+The check does not search for the primary's state that a read shows. Concurrent and lost writes
+allow too many states, and a wrong guess would be a false positive.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import Verdict
+from harness.history.application_events import TrafficSeen
+from harness.history.columns import OPEN
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.redis.application.checking.formatting import connection, describe_command
+from harness.redis.application.checking.model import ServerModel
+from harness.violations import TYPES
+
+NEVER_WRITTEN: Final = TYPES["application-value-never-written"]
+
+
+class _WrittenValues:
+    """The position in the history from which a key may hold each value. Databases are not
+    distinguished, because keys can move between them."""
+
+    def __init__(self, recorded: Recorded, model: ServerModel) -> None:
+        self._values: dict[tuple[bytes | None, str], int] = {}
+        self._anything: dict[bytes | None, int] = {}  # None: of all keys
+        if not all(event.what.empty for event in recorded.events.of(TrafficSeen)):
+            self._anything[None] = 0
+        for p in recorded.pairs:
+            if p.type == "fail" or p.invoke.f == "read":
+                continue
+            for key, values in model.given(p.invoke.f, p.invoke.value[1][0]):
+                if values is None:
+                    self._anything.setdefault(key, p.invoke.index)
+                for value in values or ():
+                    self._values.setdefault((key, value), p.invoke.index)
+
+    def is_unknown(self, key: bytes, position: int) -> bool:
+        """Return whether a key may have held anything before a position."""
+        return min(self._anything.get(key, OPEN), self._anything.get(None, OPEN)) < position
+
+    def has(self, key: bytes, value: str, position: int) -> bool:
+        return self._values.get((key, value), OPEN) < position
+
+
+class ValuesOfReplicas:
+    """Checks that replicas return only values that were written to the key before."""
+
+    def __init__(self, model: ServerModel) -> None:
+        self._model = model
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        reads = [p for p in recorded.pairs if p.type == "ok" and not recorded.on_primary(p)]
+        if not reads:
+            return Verdict(
+                valid=True, why="the application did not read from replicas", judged=False
+            )
+        written, findings = _WrittenValues(recorded, self._model), Findings(recorded)
+        compared = sum(self._check_read(read, written, findings) for read in reads)
+        evidence = {"reads": len(reads), "judged": compared}
+        if findings:
+            return findings.verdict(evidence)
+        why = (
+            f"{counted(len(reads), 'replica read')} returned only values that had been written to "
+            "their keys; staleness is not checked"
+        )
+        if not compared:
+            why = (
+                f"{counted(len(reads), 'replica read')} returned no value that this check can "
+                "compare with a recorded write"
+            )
+        elif compared < len(reads):
+            why += f"; {compared:,} of them could be compared with recorded writes"
+        return Verdict(valid=True, why=why, evidence=evidence, judged=compared > 0)
+
+    def _check_read(self, read: Pair, written: _WrittenValues, findings: Findings) -> bool:
+        """Check a read; return whether it had a value that could be checked."""
+        assert read.done is not None
+        words, seen = read.value[1][:2]
+        position, compared = read.done.index, False
+        for key, value in self._model.shown(words, seen):
+            if written.is_unknown(key, position):
+                continue
+            compared = True
+            if not written.has(key, value, position):
+                findings.report(
+                    NEVER_WRITTEN, [(read, f"{describe_command(read)}: {value}")], wrong=read,
+                    value=value, command=describe_command(read), connection=connection(read),
+                )  # fmt: skip
+                break
+        return compared

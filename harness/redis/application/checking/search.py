@@ -1,0 +1,495 @@
+"""Decides the replies that a replay could not explain, and finds lost acknowledged writes.
+
+A history is linearizable only if the history of each key is (Herlihy & Wing 1990). So each key is
+searched alone, or with the keys that commands connect it with. Where no order explains a reply, the
+database may have rolled back: an earlier state and the operations since then explain the reply, and
+the writes in between are lost. A loss is proved, not inferred from a nearby failover: without
+exactly these writes, a valid order exists.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import combinations
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.checkers.linearizability.outcome import Budget, Outcome
+from harness.history.columns import OPEN
+from harness.redis.application.checking.effects import KeyLoss, Lost, effective, visible
+from harness.redis.application.checking.execution import executed
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.pipelines import decide
+from harness.redis.application.checking.rollback import Explains, Rollback
+
+BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
+SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
+SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
+MAX_CONFIGURATIONS: Final = 400_000  # of all searches: about a minute
+MAX_OPS_AFTER_LOSS: Final = 200  # on the keys of a reply that a failover leaves unexplained
+MAX_UNANSWERED: Final = 3  # operations of which all subsets are tried
+MIN_SEGMENT_OPS: Final = 64  # that are searched together
+MAX_DROPPED_CANDIDATES: Final = 64  # writes that are tried as the only lost one
+DROPPED_BUDGET_OPS: Final = 20_000  # reduces that number in long histories
+MAX_TERMS: Final = 4  # recent changes of the replying node that are tried as the failover
+OPS_AFTER_LISTING: Final = 8  # that show whether a listing was correct about a key
+MAX_REFUTED_GROUPS: Final = 20  # groups of keys that are searched for the proof of a loss
+OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)  # the numbers that are tried
+LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
+Suffixes = Callable[[Sequence[Done], Done], Iterator[list[Done]]]
+
+
+class Found(msgspec.Struct):
+    """The violations in a history.
+
+    Attributes:
+        lost: The lost acknowledged writes.
+        wrong: The replies that no loss explains.
+        stale: The stale reads that a replaced primary served.
+        undecided: The keys of each search that exceeded its budget.
+        searched: The number of configurations that the searches visited.
+    """
+
+    lost: list[Lost] = []
+    wrong: list[Done] = []
+    stale: list[Done] = []
+    undecided: list[frozenset[bytes]] = []
+    searched: int = 0
+
+    @property
+    def count(self) -> int:
+        return len(self.lost) + len(self.wrong) + len(self.stale) + len(self.undecided)
+
+
+def components(
+    operations: Sequence[Done], suspects: Iterable[bytes], model: ServerModel
+) -> Iterator[tuple[frozenset[bytes], list[Done]]]:
+    """Yield each group of connected keys that has a suspect key, with its operations in order of
+    invocation."""
+    parent: dict[bytes, bytes] = {}
+
+    def root(key: bytes) -> bytes:
+        while (next_key := parent.setdefault(key, key)) != key:
+            parent[key] = key = parent[next_key]
+        return key
+
+    for op in operations:
+        if len(op.keys) > 1 and not op.whole:
+            named = model.bound(op.f, op.value, known=op.known)
+            for linked in [tuple(op.keys)] if op.is_scripted else named:
+                for key in linked[1:]:
+                    parent[root(key)] = root(linked[0])
+    wanted = {root(key) for key in suspects}
+    members: dict[bytes, set[bytes]] = {group: {group} for group in wanted}
+    for key in list(parent):
+        if root(key) in wanted:
+            members[root(key)].add(key)
+    by_group: dict[bytes, list[Done]] = {group: [] for group in wanted}
+    for op in operations:
+        for group in wanted if op.whole else wanted.intersection(map(root, op.keys)):
+            by_group[group].append(op)
+    for group, keys in members.items():
+        yield frozenset(keys), [*_within(by_group[group], frozenset(keys), model)]
+
+
+def _within(
+    operations: Iterable[Done], keys: frozenset[bytes], model: ServerModel
+) -> Iterator[Done]:
+    for op in operations:
+        if op.whole or (op.keys and op.keys <= keys):
+            yield op
+        elif not op.keys.isdisjoint(keys):
+            some = model.within(op.f, op.value, keys, known=op.known)
+            if some:
+                yield replace(op, f=some[0], value=some[1], keys=op.keys & keys)
+
+
+class Search:
+    """Decides the histories of keys, and collects the violations in `found`."""
+
+    def __init__(self, model: ServerModel) -> None:
+        self.found = Found()
+        self._model = model
+        self._unexplained: frozenset[int] = frozenset()  # by call
+
+    def check(
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+    ) -> None:
+        """Check the operations on a database, given in order of invocation. `unexplained`: those
+        that a replay could not explain; `unknown`: the keys whose initial value is unknown."""
+        self._unexplained = frozenset(op.call for op in unexplained)
+        group_of: dict[bytes, frozenset[bytes]] = {}
+        wrong: set[frozenset[bytes]] = set()
+        for keys, some in components(
+            operations, {k for d in unexplained for k in d.keys}, self._model
+        ):
+            group_of |= dict.fromkeys(keys, keys)
+            if not self._is_valid(keys, some, unknown):
+                wrong.add(keys)
+        joined: set[frozenset[bytes]] = set()
+        for suspect in unexplained:  # keys that are valid alone may be invalid together
+            groups = {group_of[key] for key in suspect.keys}
+            together = frozenset().union(*groups)
+            if len(groups) > 1 and not groups & wrong and together not in joined:
+                joined.add(together)
+                self._is_valid(together, [*_within(operations, together, self._model)], unknown)
+
+    def check_after_losses(
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+    ) -> None:
+        """Check the replies that failovers leave unexplained, if their keys have few operations. A
+        reply that seems wrong counts as undecided, since more writes may be lost than were
+        found."""
+        few, known = [], len(self.found.wrong)
+        wanted = {key for suspect in unexplained for key in suspect.keys}
+        on: dict[bytes, list[int]] = {key: [] for key in wanted}
+        for place, op in enumerate(operations):
+            for key in wanted.intersection(op.keys):
+                on[key].append(place)
+        for suspect in unexplained:
+            if (
+                len({place for key in suspect.keys for place in on[key][: MAX_OPS_AFTER_LOSS + 1]})
+                <= MAX_OPS_AFTER_LOSS
+            ):
+                few.append(suspect)
+            else:
+                self.found.undecided.append(suspect.keys)
+        self.check(operations, few, unknown)
+        self.found.undecided += [op.keys for op in self.found.wrong[known:]]
+        del self.found.wrong[known:]
+
+    def refutes(
+        self, operations: Sequence[Done], unexplained: Sequence[Done], unknown: Collection[bytes]
+    ) -> bool | None:
+        """Return whether some group of keys has no valid order; None if the searches cannot decide
+        that. The groups with the fewest operations are tried first."""
+        groups = components(operations, {k for d in unexplained for k in d.keys}, self._model)
+        found: bool | None = False
+        for keys, some in sorted(groups, key=lambda group: len(group[1]))[:MAX_REFUTED_GROUPS]:
+            first = min(op.ret for op in unexplained if not keys.isdisjoint(op.keys))
+            state = self._initial_state(keys, unknown)
+            valid = self._has_order(some, state, first)
+            if valid is True:  # later replies may contradict that order
+                valid = self._has_order(some, state, OPEN - 1)
+            if valid is False:
+                return True
+            found = None if valid is None else found
+        return found
+
+    def _has_order(self, operations: Sequence[Done], state: Any, until: int) -> bool | None:
+        """Return whether some order explains the replies until a position."""
+        valid: bool | None = False
+        for some in _with_unanswered([op for op in operations if op.call < until]):
+            valid = _Segment(self._model, self.found, state, some, 0).decided(until)
+            if valid is not False:
+                break
+        return valid
+
+    def _initial_state(self, keys: frozenset[bytes], unknown: Collection[bytes]) -> Any:
+        """Return the initial state of some keys."""
+        keyspace = self._model.keyspace(keys.intersection(unknown))
+        return self._model.state_of({key: keyspace.copy(key) for key in keys}, ((), ()))
+
+    def _is_valid(
+        self, keys: frozenset[bytes], operations: Sequence[Done], unknown: Collection[bytes]
+    ) -> bool:
+        before = self.found.count
+        self._check_keys(keys, operations, self._initial_state(keys, unknown))
+        return self.found.count == before
+
+    def _check_keys(self, keys: frozenset[bytes], operations: Sequence[Done], state: Any) -> None:
+        for some, initial in self._segments(keys, operations, state):
+            explained = min((op.ret for op in some if op.call in self._unexplained), default=0) - 1
+            if not _Segment(self._model, self.found, initial, some, explained).check():
+                self.found.undecided.append(keys)
+                return
+
+    def _segments(
+        self, keys: frozenset[bytes], operations: Sequence[Done], state: Any
+    ) -> Iterator[tuple[list[Done], Any]]:
+        """Yield segments of a history that can be checked alone, each with its initial state. A
+        segment ends at an operation that overlaps no other and determines the value of all keys."""
+        unknown: list[Done] = []
+        segment: list[Done] = []
+        last = -1  # the latest return so far
+        for i, op in enumerate(operations):
+            segment.append(op)
+            if not op.known:
+                unknown.append(op)
+                continue
+            alone = last < op.call and (i + 1 == len(operations) or operations[i + 1].call > op.ret)
+            last = max(last, op.ret)
+            if len(segment) > MIN_SEGMENT_OPS + len(unknown) and alone:
+                fixed = self._model.fixed(op.f, op.value, keys)
+                if fixed is not None:
+                    yield segment, state
+                    segment, state = [*unknown], fixed
+        yield segment, state
+
+
+class _Loss(NamedTuple):
+    """The most recent rollback.
+
+    Attributes:
+        left: The operations that did not precede it.
+        known: The number of lost writes that had been found before it.
+        nodes: The old primaries.
+    """
+
+    rollback: Rollback
+    left: list[Done]
+    known: int
+    nodes: set[str]
+
+
+class _Segment:
+    """Checks a segment of a history from a state on. At a reply that no order explains, it searches
+    for lost writes and continues without them."""
+
+    def __init__(
+        self,
+        model: ServerModel,
+        found: Found,
+        state: Any,
+        operations: list[Done],
+        explained: int,
+    ) -> None:
+        """`explained`: the position until which some order explains all replies."""
+        self._model = model
+        self._found = found
+        self._state = state
+        self._operations = operations
+        self._explained = explained
+        self._replaced: set[str] = set()  # nodes
+        self._loss: _Loss | None = None  # the last one
+
+    def check(self) -> bool:
+        """Check the segment; return whether it could be decided."""
+        while True:
+            outcome = self._decided(self._state, self._operations, BUDGET)
+            if outcome.valid is not False:
+                return outcome.valid is True
+            at = self._refuted()
+            if at is None:
+                return False
+            if at.node in self._replaced:
+                self._operations.remove(at)
+                if at.is_read:
+                    self._found.stale.append(at)
+                else:
+                    self._found.lost.append(Lost(at, at))
+            elif self._is_only_listed(at):
+                self._operations.remove(at)
+                self._found.wrong.append(at)
+            elif not (
+                self._old_primary_returned(at)
+                or self._rolled_back_further(at)
+                or self._rolled_back(at, _terms)
+                or self._dropped_one_write(at)
+                or self._rolled_back(at, _since_restarts)
+            ):
+                self._found.wrong.append(at)
+                return True
+
+    def _is_only_listed(self, at: Done) -> bool:
+        """Return whether only a listing is wrong about a key, as the next operations show."""
+        if at.value[0][0] != "EXISTS" or at.pair.value[1][0][0] not in LISTINGS:
+            return False
+        later = sorted(
+            op.ret
+            for op in self._operations
+            if op.known and op.call > at.ret and not op.keys.isdisjoint(at.keys)
+        )
+        others = [op for op in self._operations if op is not at]
+        until = later[min(len(later), OPS_AFTER_LISTING) - 1] if later else 0
+        return bool(later) and self._decided(self._state, others, SHORT_BUDGET, until).valid is True
+
+    def decided(self, until: int) -> bool | None:
+        """Return whether an order explains all replies until a position."""
+        scripted = any(op.is_scripted for op in self._operations)
+        budget = SCRIPT_BUDGET if scripted else BUDGET
+        return self._decided(self._state, self._operations, budget, until).valid
+
+    def _decided(
+        self, state: Any, operations: Iterable[Done], budget: Budget, until: int = OPEN - 1
+    ) -> Outcome:
+        """Search for an order that explains the replies until a position."""
+        left = min(budget.configurations, MAX_CONFIGURATIONS - self._found.searched)
+        if left <= 0:
+            return Outcome(None, "configurations")
+        _, outcome = decide(
+            self._model,
+            state,
+            (op for op in operations if op.call < until),
+            until,
+            replace(budget, configurations=left),
+        )
+        self._found.searched += outcome.configurations
+        return outcome
+
+    def _refuted(self) -> Done | None:
+        """Return the first operation whose reply no order explains; None if that takes too long."""
+        ended = sorted((op for op in self._operations if op.known), key=lambda op: op.ret)
+        low = bisect_right(ended, self._explained, key=lambda op: op.ret)
+        high, ahead = len(ended) - 1, 1  # the whole segment is refuted
+        while low < high:
+            middle = min((low + high) // 2, low + ahead - 1)
+            valid = self._decided(self._state, self._operations, BUDGET, ended[middle].ret).valid
+            if valid is None:
+                return None
+            low, high = (low, middle) if valid is False else (middle + 1, high)
+            ahead *= 2
+        self._explained = ended[high].ret - 1
+        return ended[high]
+
+    # --- finding lost writes
+
+    def _rolled_back(self, at: Done, since: Suffixes) -> bool:
+        """Explain a reply by an earlier state and the operations of the same primary."""
+        ended = [op for op in self._operations if op.known and op.ret <= at.ret]
+        unknown = [op for op in self._operations if not op.known and op.call < at.ret]
+        in_flight = [op for op in self._operations if op.known and op.call < at.ret < op.ret]
+        for new in since(ended, at):
+            later = set(map(id, new))
+            old = [op for op in ended if id(op) not in later]
+            nodes = {op.node for op in new}
+            new += [op for op in in_flight if op.node in nodes]
+            before = [*old, *unknown, *(op for op in in_flight if op.node not in nodes)]
+            order = self._decided(self._state, before, BUDGET, at.ret)
+            if order.valid is not True:
+                continue
+            by_call = sorted(before, key=lambda op: op.call)
+            done = [by_call[i] for i in order.order if not by_call[i].is_read]
+            rollback = Rollback(self._model, done, self._state)
+            explained = rollback.explains(new, unknown, at.ret, self._explains(at))
+            if explained and any(map(_writes, rollback.lost)):
+                begins = min(op.ret for op in new)
+                self._replaced |= {op.node for op in old if op.ret > begins}
+                preceding = set(map(id, old))
+                left = [op for op in self._operations if id(op) not in preceding]
+                old_nodes = {op.node for op in old}
+                self._loss = _Loss(rollback, left, len(self._found.lost), old_nodes - nodes)
+                self._continue_after_loss(
+                    at if id(at) in later else min(new, key=lambda op: op.ret)
+                )
+                return True
+        return False
+
+    def _rolled_back_further(self, at: Done) -> bool:
+        """Explain a reply by extending the most recent rollback."""
+        if self._loss is None:
+            return False
+        new = [op for op in self._operations if op.known and op.call < at.ret]
+        unknown = [op for op in self._loss.left if not op.known and op.call < at.ret]
+        found = self._loss.rollback.explains(new, unknown, at.ret, self._explains(at))
+        if found:
+            self._continue_after_loss(at)
+        return found
+
+    def _old_primary_returned(self, at: Done) -> bool:
+        """Explain a reply by an old primary that is the primary again with all its data. Then the
+        other primary's writes are lost, and not its own."""
+        if self._loss is None or at.node not in self._loss.nodes:
+            return False
+        rollback, _, known, _ = self._loss
+        new = [op for op in self._operations if op.known and op.node == at.node]
+        if not self._explains(at)(rollback.before, [op for op in new if op.call < at.ret]):
+            return False
+        between = [op for op in self._operations if op.known and op.node != at.node]
+        lost = [Lost(op, at) for op in between if _writes(op)]
+        if not lost:
+            return False
+        self._found.lost[known:] = lost
+        self._state, self._operations, self._loss = rollback.before, new, None
+        return True
+
+    def _explains(self, at: Done) -> Explains:
+        """Return a test of whether operations can follow a state until a reply."""
+        return lambda state, some: self._decided(state, some, SHORT_BUDGET, at.ret).valid is True
+
+    def _continue_after_loss(self, at: Done) -> None:
+        """Continue from the state to which the database rolled back, as an operation shows."""
+        assert self._loss is not None
+        rollback, left, known, _ = self._loss
+        shown = {each.write.call: each.shown for each in self._found.lost[known:]}
+        self._found.lost[known:] = [
+            Lost(op, reader, losses)
+            for op, all_losses in self._effective(rollback.lost)
+            if (losses := visible(all_losses, reader := shown.get(op.call, at)))
+        ]
+        if len(self._found.lost) == known:  # only unacknowledged writes were lost, after a read
+            self._found.wrong.append(at)
+        self._state = rollback.state
+        retained = set(map(id, rollback.retained))
+        self._operations = [op for op in left if id(op) not in retained]
+
+    def _effective(self, lost: Sequence[Done]) -> list[tuple[Done, dict[bytes, KeyLoss]]]:
+        """Return the acknowledged writes, given in order, that still had an effect in the end."""
+        assert self._loss is not None
+        keyspace = self._model.keyspace()
+        self._model.load(keyspace, self._loss.rollback.state, ())
+        return effective(self._model, keyspace, lambda op: executed(keyspace, op), lost)
+
+    def _dropped_one_write(self, at: Done) -> bool:
+        """Explain a reply by a single write that was acknowledged but never executed."""
+        ended = [op for op in self._operations if op.known and op.ret <= at.ret and _writes(op)]
+        ended.sort(key=lambda op: -op.ret)
+        for op in (
+            ended[: min(MAX_DROPPED_CANDIDATES, 1 + DROPPED_BUDGET_OPS // len(ended))]
+            if ended
+            else ()
+        ):
+            others = [each for each in self._operations if each is not op]
+            if (
+                op is not at
+                and self._decided(self._state, others, SHORT_BUDGET, at.ret).valid is True
+            ):
+                self._found.lost.append(Lost(op, at))
+                self._operations = others
+                return True
+        return False
+
+
+def _with_unanswered(operations: Sequence[Done]) -> Iterator[list[Done]]:
+    """Yield the operations with each subset of the unanswered ones that only an old primary can
+    have executed: before the new primary's first reply, or never. Leaving them open-ended would
+    multiply the size of the search."""
+    others: list[Done] = []
+    ended: list[Done] = []
+    known = [op for op in operations if op.known and not op.whole]
+    for op in operations:
+        later = (o.ret for o in known if o.call > op.call and o.node != op.node)
+        end = OPEN if op.known else min(later, default=OPEN)
+        if end < OPEN and len(ended) < MAX_UNANSWERED:
+            ended.append(replace(op, ret=end))
+        else:
+            others.append(op)
+    for count in range(len(ended) + 1):
+        for some in combinations(ended, count):
+            yield sorted([*others, *some], key=lambda op: op.call)
+
+
+def _writes(op: Done) -> bool:
+    return not op.is_read and op.value[0][0] != "WATCH"
+
+
+def _terms(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
+    """Yield the operations that may have followed the loss that an operation shows: those of one
+    node since it took over from another. The operation's own node comes first."""
+    by_return = sorted(ended, key=lambda op: op.ret)
+    begins = [i for i in range(1, len(ended)) if by_return[i].node != by_return[i - 1].node]
+    for first in sorted(begins[-MAX_TERMS:], key=lambda i: by_return[i].node != at.node):
+        node = by_return[first].node
+        yield [op for op in by_return[first:] if op.node == node]
+
+
+def _since_restarts(ended: Sequence[Done], at: Done) -> Iterator[list[Done]]:
+    """Like `_terms`, for a node that lost its own writes: yield the last operations."""
+    by_return = sorted(ended, key=lambda op: op.ret)
+    for count in OPS_SINCE_RESTART:
+        if count < len(by_return):
+            yield by_return[-count:]

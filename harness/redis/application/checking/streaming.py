@@ -1,0 +1,276 @@
+"""Verifies most keys of a large recording in one pass, with memory only for the live keys.
+
+Each operation gets one point in time between its request and its reply: the time that MONITOR
+showed, or else that of the reply. Any such order respects real time, whatever MONITOR said. If the
+model gives the recorded replies in this order, the operations on a key are linearizable, and the
+history does not need them.
+
+This pass never reports a violation. It *rejects* a key at the first reply that differs and at the
+first operation that needs more than one execution of the model (no reply, WATCH, a script), along
+with the keys that were used together with it. The full check then gets every operation on these
+keys.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Sequence
+from operator import itemgetter
+from typing import Any, Final, cast
+
+from harness.history.columns import freeze
+from harness.history.operations import Pair
+from harness.redis.application.checking.execution import executed, tried
+from harness.redis.application.checking.invisible_writes import may_be_invisible
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.recording.conversations import Exchange
+from harness.redis.application.recording.keys import Keys
+from harness.redis.application.recording.monitor import SCRIPT_CALLS
+from harness.redis.application.recording.performed import (
+    ANY,
+    KEYLESS,
+    SWEEPING,
+    Collected,
+    Performed,
+)
+from harness.redis.application.recording.resp import Words
+from harness.redis.application.recording.sessions import Sent, Session
+from harness.redis.application.recording.values import Long, word_of
+
+BATCH: Final = 256  # operations that are sorted together; few enough to stay in the CPU cache
+# Commands that may read or change keys that they do not name.
+_ANY_KEY: Final = SWEEPING | {b"DBSIZE", b"DEBUG", b"KEYS", b"MOVE", b"RANDOMKEY", b"SCAN"}
+_ANY_KEY_IF_NESTED: Final = _ANY_KEY | {b"COPY", b"FUNCTION", b"SELECT"}
+# MONITOR shows these when they begin to wait, but they take effect when they reply.
+_BLOCKING: Final = frozenset(
+    b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN XREAD XREADGROUP".split()
+)
+_TIME: Final = itemgetter(0)
+
+
+class _Database:
+    """Attributes:
+    accepted: Whether each key that an accepted operation used was written.
+    rejected: The keys that are left to the full check.
+    """
+
+    def __init__(self, model: Any) -> None:
+        self.keyspace = model.keyspace()
+        self.direct = model.direct(self.keyspace)
+        self.accepted: dict[bytes, bool] = {}
+        self.rejected: set[bytes] = set()
+
+
+class _Databases(dict[int, _Database]):
+    def __init__(self, model: Any) -> None:
+        self._model = model
+
+    def __missing__(self, number: int) -> _Database:
+        return self.setdefault(number, _Database(self._model))
+
+
+class StreamingVerifier:
+    """A `StreamingCheck` with the model of a server, for databases that were empty at the start."""
+
+    def __init__(self, model: Any, ahead_ms: float) -> None:
+        """`ahead_ms`: by how much the server's wall clock is ahead of the recorder's clock."""
+        self.executed_ns = 0
+        self.gave_up = self.in_final_read = self.observed = False
+        self._model, self._ahead_ms = model, ahead_ms
+        self._databases = _Databases(model)
+        self._used_together = Keys()
+        self._scratch = Collected(model)
+        # (time, database, exchange, whether a plain command writes or else the operation)
+        self._waiting: list[tuple[int, _Database, Exchange, bool | Done]] = []
+        self._due = BATCH
+        self._executed_until = 0
+        self._latest: dict[int, int] = {}  # by connection: its last time after `_executed_until`
+        self._finished = False
+
+    # --- classifying operations
+
+    def command(self, session: Session, exchange: Exchange, /) -> str | None:
+        name, words, reply = exchange.name, exchange.words, exchange.reply
+        database = self._databases[session.database]
+        writes = database.direct.is_write(name, words)
+        if writes is not None and reply is not None and reply[0] not in b"-!":
+            key = words[1]
+            if key in database.rejected:
+                return None
+            if writes or key not in database.accepted:
+                database.accepted[key] = writes
+            self._wait(session, database, exchange, writes)
+            return "write" if writes else "read"
+        if name in _ANY_KEY:
+            self.gave_up = self.gave_up or not self.in_final_read
+        if name in _ANY_KEY or (name in KEYLESS and name not in SCRIPT_CALLS):
+            return None
+        self._scratch.command(session, exchange)
+        return self._classify(session, exchange, [Sent(session.database, words, exchange.at)])
+
+    def transaction(
+        self, session: Session, exchange: Exchange, commands: Sequence[Sent], /, *, watched: bool
+    ) -> str | None:
+        if any(sent.words[0].upper() in _ANY_KEY_IF_NESTED for sent in commands):
+            self.gave_up = True
+        self._scratch.transaction(session, exchange, commands, ())
+        return self._classify(session, exchange, commands, watched=watched)
+
+    def _classify(
+        self, session: Session, exchange: Exchange, sent: Sequence[Sent], *, watched: bool = False
+    ) -> str | None:
+        """Accept or reject what the scratch collection has just made of an exchange."""
+        made, keys = self._take_scratch()
+        if not made:
+            return None
+        number, database = session.database, self._databases[session.database]
+        scripted = any(each.words[0].upper() in SCRIPT_CALLS for each in sent)
+        if scripted:
+            keys |= self._traced_keys(exchange)
+        elif len(made) > 1 or made[0].f == "other":
+            self.gave_up = True
+        is_special = scripted or watched or any(may_be_invisible(each.words) for each in sent)
+        if is_special or made[0].type != "ok" or not database.rejected.isdisjoint(keys):
+            self.reject(number, keys)
+            return None
+        if len(keys) > 1:
+            self._used_together.join([self._used_together.number(number, key) for key in keys])
+        for key in keys:
+            database.accepted[key] = made[0].writes or database.accepted.get(key, False)
+        if exchange.name in _BLOCKING:
+            self.executed_ns = exchange.returned
+        if not self._finished:
+            self._wait(session, database, exchange, self._operation(made[0], keys, sent))
+        return made[0].f
+
+    def _take_scratch(self) -> tuple[list[Performed], set[bytes]]:
+        """Return the scratch collection's operations that may have happened, and their keys."""
+        scratch = self._scratch
+        made = [each for each in scratch.operations if each.type != "fail"]
+        keys = {scratch.keys.names[key][1] for each in made for key in each.keys} - {ANY}
+        self._scratch = Collected(self._model)
+        return made, keys
+
+    def _traced_keys(self, exchange: Exchange) -> set[bytes]:
+        keys: set[bytes] = set()
+        self.gave_up = self.gave_up or exchange.traces is None
+        for command in (command for trace in exchange.traces or () for command in trace):
+            name, use = command[0].upper(), self._model.use_of(command)
+            if name in _ANY_KEY_IF_NESTED or (use is None and name not in KEYLESS):
+                self.gave_up = True
+            keys.update(() if use is None else use[1])
+        return keys
+
+    def _operation(self, made: Performed, keys: Iterable[bytes], sent: Sequence[Sent]) -> Done:
+        by_position = {each.at: each.words for each in sent}
+        words = made.words
+        if made.f == "exec":
+            words = (*words[:2], tuple(_whole(command, by_position) for command in words[2]))
+        else:
+            words = _whole(words, by_position)
+        called, returned = (int(ns / 1e6 + self._ahead_ms) for ns in (made.called, made.returned))
+        value = words, freeze(made.reply), called, returned + 1
+        return Done(made.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0)
+
+    def reject(self, database: int, keys: Collection[bytes]) -> None:
+        self._databases[database].rejected.update(keys)
+
+    # --- executing them
+
+    def _wait(
+        self, session: Session, database: _Database, exchange: Exchange, operation: bool | Done
+    ) -> None:
+        if self._finished:
+            return
+        # Both bounds are at most the time of the reply, and keep the order of a pipeline.
+        time_ns = self._latest.get(session.number, self._executed_until)
+        if self.executed_ns > time_ns:  # max() takes several times as long
+            time_ns = self.executed_ns
+        self._latest[session.number] = time_ns
+        self._waiting.append((time_ns, database, exchange, operation))
+
+    def is_due(self) -> bool:
+        return len(self._waiting) >= self._due
+
+    def execute_until(self, time_ns: int) -> None:
+        waiting = self._waiting
+        waiting.sort(key=_TIME)
+        count = bisect_left(waiting, time_ns, key=_TIME)
+        for _, database, exchange, operation in waiting[:count]:
+            if not isinstance(operation, bool):
+                self._execute(database, operation)
+                continue
+            words, reply = exchange.words, exchange.reply
+            assert reply is not None
+            if words[1] in database.rejected:
+                continue
+            correct = database.direct.execute(words, reply, operation)
+            if correct is None:
+                self._execute_plain(database, exchange)
+            elif not correct:
+                database.rejected.add(words[1])
+            elif not self.observed:
+                self.observed = reply[0] in b"$*%~" and reply[1] not in b"-0"
+        del waiting[:count]
+        until = self._executed_until = max(self._executed_until, time_ns)
+        self._latest = {number: ns for number, ns in self._latest.items() if ns > until}
+        self._due = 2 * len(waiting) + BATCH
+
+    def _execute_plain(self, database: _Database, exchange: Exchange) -> None:
+        """Execute a plain command that the fast path could not decide."""
+        self._scratch.command(Session(0, "", self._scratch), exchange)
+        made, keys = self._take_scratch()
+        if len(made) != 1 or made[0].type != "ok":
+            database.rejected.add(exchange.words[1])
+            return
+        sent = [Sent(0, exchange.words, exchange.at)]
+        self._execute(database, self._operation(made[0], keys, sent))
+
+    def _execute(self, database: _Database, op: Done) -> None:
+        keyspace = database.keyspace
+        if not op.is_read:
+            database.direct.exclude(op.keys)
+        may_have_expired = keyspace.near(op.keys, *op.value[2:])
+        if (
+            not database.rejected.isdisjoint(op.keys)
+            or not (tried if may_have_expired else executed)(keyspace, op)
+            or not keyspace.unknown.isdisjoint(op.keys)
+        ):
+            database.rejected |= op.keys
+        elif op.is_read and type(op.value[1]) in (str, tuple) and op.value[1] not in ((), "none"):
+            self.observed = True
+        keyspace.written.clear()
+
+    # --- the result
+
+    def finish(self) -> bool:
+        self.execute_until(1 << 62)
+        self._finished = True
+        together, databases = self._used_together, self._databases
+        groups = {
+            together.first(number)
+            for number, (database, key) in enumerate(together.names)
+            if key in databases[database].rejected
+        }
+        for number, (database, key) in enumerate(together.names):
+            if together.first(number) in groups:
+                databases[database].rejected.add(key)
+        too_late = False
+        for each in databases.values():
+            for key in each.rejected & each.accepted.keys():
+                too_late = True
+                del each.accepted[key]
+        return too_late
+
+    def written(self) -> list[tuple[int, bytes]]:
+        return [
+            (number, key)
+            for number, database in self._databases.items()
+            for key, written in database.accepted.items()
+            if written
+        ]
+
+
+def _whole(words: Sequence[Any], sent: dict[int, Words]) -> tuple[Any, ...]:
+    """Return the arguments of a command with the long ones in full."""
+    return tuple([word_of(sent[w.at][w.index]) if type(w) is Long else w for w in words])

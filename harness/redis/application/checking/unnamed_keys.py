@@ -1,0 +1,119 @@
+"""Whether there may be keys that no operation has named.
+
+Functions, commands of modules and SWAPDB may have made any, and so may a script that nobody can
+follow. Then a listing may have more keys than are known, and nobody knows how many there are. Only
+a flush that came after all of these ends it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+from harness.redis.application.checking.execution import Savepoint, executed, tried
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+
+
+def widen(operations: Sequence[Done], model: ServerModel, unknown: Iterable[bytes]) -> None:
+    """Turn the scripts that may have written any key into `other` operations on those keys.
+
+    These are the scripts without a trace whose source does not limit their keys, from the first
+    that the model cannot follow. A script gets only the keys of the operations before, during and
+    after it, because a key stays unknown until an operation uses it.
+
+    Args:
+        operations: The operations on one database, in order of invocation.
+        model: The model of the server.
+        unknown: The keys that may have had a value before the first operation.
+    """
+    candidates = {op.call: op for op in operations if not model.is_bounded(op.value[0])}
+    first = _first_unbounded(operations, candidates, model.keyspace(unknown))
+    if first is None:
+        return
+    scripts = [op for op in candidates.values() if op.ret > first.call]
+    answered = [op for op in scripts if op.known]
+    calls = [op.call for op in answered]
+    ends = list(accumulate((op.ret for op in answered), max))
+    keys = {op.call: set(op.keys) for op in scripts}
+    for op in operations:
+        before, after = bisect_left(ends, op.call) - 1, bisect_left(calls, op.ret)
+        for script in answered[max(before, 0) : after + 1]:
+            keys[script.call] |= op.keys
+    everything = {key for op in operations for key in op.keys}
+    for op in scripts:
+        op.f, op.keys = "other", frozenset(keys[op.call] if op.known else everything)
+        changed = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
+        op.value = (op.value[0], changed, *op.value[2:])
+
+
+def _first_unbounded(
+    operations: Sequence[Done], candidates: dict[int, Done], keyspace: Keyspace
+) -> Done | None:
+    """Return the first candidate that may have written any key, in the order of the replies."""
+
+    def position(op: Done) -> int:
+        return op.ret if op.known else op.call
+
+    last = max(map(position, candidates.values()), default=-1)
+    for op in sorted((op for op in operations if position(op) <= last), key=position):
+        if op.f == "other" and op.call in candidates:
+            return op
+        if op.known:
+            tried(keyspace, op)
+        elif op.call in candidates:
+            _try_unanswered(keyspace, op)
+        if keyspace.unbounded:
+            return op
+    return None
+
+
+def _try_unanswered(keyspace: Keyspace, op: Done) -> None:
+    """Execute an operation and undo it; `keyspace.used` then has the keys that it did not name."""
+    savepoint = Savepoint(keyspace, op.keys)
+    executed(keyspace, op)
+    savepoint.undo_last()
+
+
+class UnnamedKeys:
+    """Notes in a keyspace whether it may have such keys, from the operations on it."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self._until = -1  # the latest return of what may have made them
+        self._scripts: set[int] = set()  # under way, by call
+
+    @property
+    def may_come(self) -> bool:
+        """Whether scripts are under way, which may make keys that they don't name."""
+        return bool(self._scripts)
+
+    def begin(self, op: Done) -> None:
+        """Hear of an operation that is called: it may have happened before it is answered."""
+        calls = op.is_scripted
+        if op.f == "other" or (calls and not op.known):
+            self._until = max(self._until, op.ret)
+            self._keyspace.has_unnamed_keys = True
+            if calls:
+                self._extend(op)
+        elif calls:
+            self._scripts.add(op.call)
+
+    def _extend(self, op: Done) -> None:
+        """Add the keys to an operation without an answer that its scripts would use now without
+        naming them: it may have written these."""
+        _try_unanswered(self._keyspace, op)
+        op.keys |= self._keyspace.used.keys()
+
+    def end(self, op: Done) -> None:
+        """Hear of an operation that was answered, and executed."""
+        calls = op.is_scripted
+        if calls:
+            self._scripts.discard(op.call)
+        if not self._keyspace.has_unnamed_keys:
+            return
+        if op.whole and op.call > self._until:
+            self._keyspace.has_unnamed_keys = False
+        elif calls:  # the keyspace has noted it if this one could not be followed
+            self._until = max(self._until, op.ret)

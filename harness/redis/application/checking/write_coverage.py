@@ -1,0 +1,393 @@
+"""Finds the acknowledged writes whose loss the checker would not have noticed.
+
+A write is *checked* if the model followed its keys from the write until a read. It is *overwritten*
+if a later write replaced the key regardless of its value, so that nothing was left to lose. Every
+other write is *unchecked*. That includes writes that the model understands: once a later command
+makes a key unknown, any reply fits, and the earlier writes to that key cannot be missed any more.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.checkers.durability.write_risk import RiskWindow
+from harness.history.columns import OPEN
+from harness.history.script_events import AMBIGUOUS_ERROR
+from harness.redis.application.checking.effects import Lost, overwrites
+from harness.redis.application.checking.execution import Span
+from harness.redis.application.checking.formatting import command_name, is_error, key_text
+from harness.redis.application.checking.hidden_losses import contains, hidden_losses
+from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.transfers import carries_data
+from harness.redis.application.recording.performed import KEYLESS
+from harness.redis.application.recording.values import commands_in
+
+EXISTING_DATA: Final = "existing data"
+NO_FINAL_READ: Final = "a missing final read"
+UNCHECKED_READ: Final = "a script that read the value and could not be interpreted to its end"
+
+
+class UncheckedWrites(msgspec.Struct, kw_only=True):
+    """The unchecked writes of one command that have the same reason.
+
+    Attributes:
+        reason: What made the keys unknown, usually the name of a command.
+        at_risk: Whether a fault could have lost these writes.
+        keys: All keys on which they are unchecked.
+    """
+
+    command: str
+    reason: str
+    at_risk: bool
+    writes: int
+    keys: list[str]
+
+
+class TrackingReplay(Replay):
+    """A replay that notes where the model loses track of keys.
+
+    Attributes:
+        unknown_at: Why a key was unknown during an operation, by key and by the operation's call.
+        initially_unknown: The keys that may have had a value before the first operation.
+    """
+
+    def __init__(self, model: ServerModel, keyspace: Keyspace) -> None:
+        super().__init__(model, keyspace)
+        self.unknown_at: dict[bytes, dict[int, str]] = {}
+        self._model, self._keyspace = model, keyspace
+        self.initially_unknown = frozenset(keyspace.unknown)
+        self._existing = set(keyspace.unknown)
+        self._order: list[Done] = []
+
+    def _finalize(self, spans: Sequence[Span]) -> None:
+        self._order += (op for span in spans for op in span.done)
+
+    def order(self) -> list[Done]:
+        """Return the executed operations in the order of their execution."""
+        return [*self._order, *(op for span in self._state.spans for op in span.done)]
+
+    def _replayed(self, op: Done) -> None:
+        unknown, reasons, now = self._keyspace.unknown, self._keyspace.reasons, self._state
+        if op.whole:
+            self._existing &= unknown
+            for key in reasons.keys() - unknown:
+                del reasons[key]
+        for key in op.keys if unknown or reasons or self._existing else ():
+            if key in unknown:
+                if reason := self._reason(op, key):
+                    self.unknown_at.setdefault(key, {})[op.call] = reason
+            elif reason := reasons.pop(key, EXISTING_DATA if key in self._existing else None):
+                # The key is known again. A write in flight may have made it unknown just before.
+                self._existing.discard(key)
+                self.unknown_at.setdefault(key, {}).update(
+                    (call, reason)
+                    for call, each in now.in_flight[key].items()
+                    if (each is op or call in now.early) and not overwrites(self._model, each, key)
+                )
+
+    @property
+    def skipped(self) -> set[str]:
+        """The commands of which the model did not compare some reply."""
+        return self._keyspace.skipped
+
+    def is_partial(self, op: Done) -> bool:
+        """Return whether an operation has a script that was not interpreted to its end."""
+        return op.is_scripted and any(run and run[1] for _, run in self._script_runs(op))
+
+    def commands_of(self, op: Done) -> list[Sequence[bytes]]:
+        """Return the commands of an operation, with the known commands of each script in place of
+        its call."""
+        encoded = self._model.encoded
+        if not op.is_scripted:
+            return [*map(encoded, commands_in(op.value[0]))]
+        runs = self._script_runs(op)
+        return [each for words, run in runs for each in (run[0] if run else [encoded(words)])]
+
+    def _script_runs(self, op: Done) -> list[tuple[Any, Any]]:
+        runs, times = self._keyspace.script_runs, tuple(op.value[2:])
+        return [(words, runs.get((words, times))) for words in commands_in(op.value[0])]
+
+    def exists(self, key: bytes) -> bool:
+        """Return whether a key exists at the end, or may exist."""
+        return bool(self._keyspace.lifetime(key))
+
+    def ignore_scripts_after_loss(self, operations: Iterable[Done]) -> None:
+        """Drop the notes on scripts and reads after the first unexplained reply. This replay gave
+        up on their keys because of a loss, but the analysis of the loss followed them."""
+        first = min((op.ret for op in self.unexplained), default=OPEN)
+        followed = (op for op in operations if op.is_read or (op.is_scripted and op.f != "other"))
+        for op in followed:
+            for key in op.keys if op.ret >= first else ():
+                self.unknown_at.get(key, {}).pop(op.call, None)
+
+    def listing_covers(self, key: bytes) -> bool:
+        """Return whether a final KEYS would have contradicted a key that was not read itself."""
+        return not self._model.clustered or not self._keyspace.lifetime(key)
+
+    def _reason(self, op: Done, key: bytes) -> str | None:
+        """Return why a key is unknown; None if only this replay gave up on it, since the search
+        then checks its operations."""
+        reasons, model = self._keyspace.reasons, self._model
+        if key in self._existing:
+            return reasons.get(key, EXISTING_DATA)
+        if key not in reasons and not op.is_read and not op.is_scripted:
+            empty = model.keyspace()
+            empty.execute(op.f, op.value, op.known)
+            if key in empty.reasons:
+                reasons[key] = empty.reasons[key]
+        return reasons.get(key)
+
+
+class WriteCoverage:
+    """Counts the acknowledged writes of a history, one database after the other.
+
+    Attributes:
+        written_keys: The number of keys with acknowledged writes.
+        untraced_calls: The number of answered script calls whose commands were not observed.
+        unchecked_keys: The number of keys with unchecked writes, by reason.
+        unchecked_replies: The commands of which some reply was not compared with the model's.
+    """
+
+    def __init__(self, model: ServerModel, windows: Sequence[RiskWindow]) -> None:
+        self.written_keys = self.untraced_calls = 0
+        self.unchecked_keys = Counter[str]()
+        self.unchecked_replies: set[str] = set()
+        self._model, self._windows = model, windows
+        self._last_risk = max((window.visible_at for window in windows), default=0)
+        self._visible_at: dict[Hashable, int | None] = {}  # of every write; None if not at risk
+        self._unchecked: dict[Hashable, tuple[str, str, set[bytes]]] = {}  # command, reason, keys
+        self._identities: dict[int, Hashable] = {}  # of the unchecked writes, by call
+
+    @property
+    def writes(self) -> int:
+        return len(self._visible_at)
+
+    @property
+    def writes_at_risk(self) -> int:
+        return sum(time is not None for time in self._visible_at.values())
+
+    def unchecked(self, lost: Iterable[Lost] = ()) -> list[UncheckedWrites]:
+        """Return the unchecked writes: those at risk first, then the most frequent commands. A
+        write that was found `lost` on a key is checked on that key."""
+        lost_keys: dict[Hashable, set[bytes]] = {}
+        for each in lost:
+            lost_keys.setdefault(self._identities.get(each.write.call), set()).update(each.keys)
+        groups: dict[tuple[str, str, bool], list[set[bytes]]] = {}
+        for identity, (command, reason, keys) in self._unchecked.items():
+            if identity not in lost_keys or not keys <= lost_keys[identity]:
+                group = command, reason, self._visible_at[identity] is not None
+                groups.setdefault(group, []).append(keys - lost_keys.get(identity, set()))
+        found = [
+            UncheckedWrites(
+                command=command, reason=reason, at_risk=at_risk, writes=len(writes),
+                keys=sorted({key_text(key) for keys in writes for key in keys}),
+            )
+            for (command, reason, at_risk), writes in groups.items()
+        ]  # fmt: skip
+        return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
+
+    def add(self, operations: Sequence[Done], replay: TrackingReplay) -> None:
+        """Count the operations on one database after they were replayed."""
+        answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
+        writes = dict(_identities(op for op in answered if self._is_write(op)))
+        visible_at = {op: self._loss_visible_at(op) for op in writes}
+        for op, identity in writes.items():
+            self._visible_at[identity] = visible_at[op]
+            if op.f == "other" and not op.keys:
+                self._note(op, identity, command_name(op.pair), ())
+        written = {key for op in writes for key in op.keys}
+        self.written_keys += len(written & replay.written)
+        listed_at = max((op.pair.invoke.time for op in answered if _lists_all(op)), default=-1)
+        keys, commands = set[bytes](), _CommandsByKey(self._model, replay)
+        for key, history in _since_last_flush(answered, written).items():
+            unknown_at = replay.unknown_at.get(key, {})
+            is_listed = listed_at > history[-1].pair.invoke.time and replay.listing_covers(key)
+            executed = [(op, commands.of(op, key)) for op in history]
+            reasons: dict[Done, str] = {}
+            if self._windows and replay.exists(key):
+                reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
+            read_at = listed_at if is_listed else -1
+            reasons.update(self._unchecked_on(key, history, unknown_at, read_at))
+            reasons.update(invisible_writes(executed))
+            unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
+            for op, reason in unchecked:
+                self._note(op, writes[op], reason, [key])
+            self.unchecked_keys.update(reason for _, reason in unchecked[:1])
+            keys.update([key] if unchecked else ())
+        for op, hidden in self._hidden_losses(writes, replay).items():
+            self._note(op, writes[op], UNCHECKED_READ, hidden)
+            self.unchecked_keys.update(UNCHECKED_READ for _ in hidden - keys)
+            keys |= hidden
+        for op in filter(_has_ambiguous_error, operations):
+            self._visible_at[op.call] = self._loss_visible_at(op)
+            self._note(op, op.call, AMBIGUOUS_ERROR, op.keys)
+        calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
+        self.untraced_calls += sum(
+            op.f == "script" and self._model.trace_of(op.value[0]) is None for op in answered
+        )
+        self.unchecked_replies |= replay.skipped
+        self.unchecked_replies.update(
+            command_name(op.pair) for op in answered if op.call in calls and op.is_read
+        )
+
+    def _is_write(self, op: Done) -> bool:
+        """Return whether an operation is an acknowledged write. A transaction or a traced script
+        may have only reads."""
+        if not _is_acknowledged_write(op):
+            return False
+        if op.f not in ("exec", "script"):
+            return True
+        model = self._model
+        for words in commands_in(op.value[0]):
+            trace = model.trace_of(words)
+            for command in [words] if trace is None else trace:
+                encoded = model.encoded(command)
+                use = model.use_of(encoded)
+                if encoded[0].upper() not in KEYLESS if use is None else use[0]:
+                    return True
+        return False
+
+    def _note(self, write: Done, identity: Hashable, reason: str, keys: Iterable[bytes]) -> None:
+        """Count a write as unchecked on some keys. It keeps its first reason."""
+        self._identities[write.call] = identity
+        first = command_name(write.pair), reason, set[bytes]()
+        self._unchecked.setdefault(identity, first)[2].update(keys)
+
+    def _loss_visible_at(self, write: Done) -> int | None:
+        """Return from when a read shows whether a write survived; None if it was not at risk."""
+        done = write.pair.done
+        assert done is not None, "it was acknowledged"
+        inherits = carries_data(write)  # the risk of the writes in the other database
+        times = [
+            window.visible_at
+            for window in self._windows
+            if window.start <= done.time
+            and (inherits or (done.time < window.end and window.node in (None, done.node)))
+        ]
+        return max(times, default=None)
+
+    def _hidden_losses(
+        self, writes: Iterable[Done], replay: TrackingReplay
+    ) -> Mapping[Done, frozenset[bytes]]:
+        order = replay.order() if self._windows else []
+        partial = set(filter(replay.is_partial, order))
+        at_risk = {
+            op: windows
+            for op in (writes if partial else ())
+            if (windows := [window for window in self._windows if contains(window, op)])
+        }
+        return hidden_losses(
+            self._model, order, partial=partial, at_risk=at_risk, commands_of=replay.commands_of,
+            unknown=replay.initially_unknown,
+        )  # fmt: skip
+
+    def _unchecked_on(
+        self, key: bytes, history: Sequence[Done], unknown_at: Mapping[int, str], read_at: int
+    ) -> Iterator[tuple[Done, str]]:
+        """Yield the unchecked writes to a key, the last one first, each with the reason.
+
+        Args:
+            key: The key.
+            history: The answered operations on it, in the order of their replies.
+            unknown_at: Why it was unknown during operations, by call.
+            read_at: When a listing showed it after these operations, in ns; else -1.
+        """
+        cause = None  # of the next gap in what the model knows of the key
+        for op in reversed(history):
+            if op.call in unknown_at:
+                cause, read_at = unknown_at[op.call], -1
+            elif op.is_read and read_at < 0 and (not cause or _reads_value(self._model, op, key)):
+                read_at = op.pair.invoke.time
+            if not unknown_at and read_at >= self._last_risk:
+                return
+            if op.f == "read":
+                continue
+            if read_at < (self._loss_visible_at(op) or 0) or (cause and _may_only_set_ttl(op)):
+                yield op, cause or NO_FINAL_READ
+            if overwrites(self._model, op, key):
+                return
+
+
+class _CommandsByKey:
+    """Finds the commands that operations, and their scripts, executed on a key."""
+
+    def __init__(self, model: ServerModel, replay: TrackingReplay) -> None:
+        self._model, self._replay = model, replay
+        self._known: dict[Done, dict[bytes, list[Sequence[bytes]]]] = {}
+
+    def of(self, op: Done, key: bytes) -> Sequence[Sequence[bytes]]:
+        if len(op.keys) == 1:
+            return self._replay.commands_of(op)
+        if op not in self._known:
+            by_key = self._known[op] = {}
+            for command in self._replay.commands_of(op):
+                use = self._model.use_of(command)
+                for each in op.keys if use is None else use[1]:
+                    by_key.setdefault(each, []).append(command)
+        return self._known[op].get(key, ())
+
+
+def _has_ambiguous_error(op: Done) -> bool:
+    """Return whether the application got an error that may acknowledge a script's writes."""
+    done = op.pair.done
+    return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
+
+
+def _is_acknowledged_write(op: Done) -> bool:
+    """Return whether an answered operation may have written, and the application got the reply."""
+    (name, *_), reply = op.value[:2]
+    if op.f == "read" or str(name).upper().endswith("_RO") or op.pair.done is None:
+        return False
+    aborted = op.f == "exec" and reply is None
+    failed = op.f == "write" and is_error(reply)
+    return not (aborted or failed or op.pair.done.how == "unheard")
+
+
+def _identities(writes: Iterable[Done]) -> Iterator[tuple[Done, Hashable]]:
+    """Yield each write with a value that identifies its command. A command that involves several
+    databases, or all keys, is recorded as several operations."""
+    seen = Counter[Hashable]()
+    for op in writes:
+        if op.whole or op.f == "other":
+            command = op.pair.invoke.time, op.connection, op.value[0]
+            place = command, repr(op.pair.invoke.value[0])
+            seen[place] += 1
+            yield op, (command, seen[place])
+        else:
+            yield op, op.call
+
+
+def _since_last_flush(answered: Iterable[Done], keys: Container[bytes]) -> dict[bytes, list[Done]]:
+    """Return by key the operations that no flush has overwritten."""
+    found: dict[bytes, list[Done]] = {}
+    for op in answered:
+        if op.whole:
+            found.clear()
+        for key in op.keys:
+            if key in keys:
+                found.setdefault(key, []).append(op)
+    return found
+
+
+def _lists_all(op: Done) -> bool:
+    return bool(op.value[0] == ("KEYS", "*"))
+
+
+def _may_only_set_ttl(op: Done) -> bool:
+    """Return whether a read of the value alone could miss the loss of a write."""
+    name = command_name(op.pair)
+    return op.f != "write" or "EXPIRE" in name or name.endswith(("PERSIST", "GETEX"))
+
+
+def _reads_value(model: ServerModel, read: Done, key: bytes) -> bool:
+    """Return whether the reply to a read shows the whole value of a key."""
+    keyspace = model.keyspace(read.keys)
+    keyspace.execute(read.f, read.value, True)
+    return key not in keyspace.unknown

@@ -1,0 +1,135 @@
+"""Compares the replies of a fault-free server with the model and with the recording.
+
+The model executes the same operations as the server, at the times of the replay. It accepts every
+reply that the clock, randomness or iteration order allow, so these never count as a difference.
+
+- The model rejects the server's reply, which equals the recorded reply: a model defect.
+- The model accepts the server's reply and rejects the recorded reply: the violation is confirmed.
+- Anything else is inconclusive, and leaves the verdict as it is.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from harness.history.columns import freeze
+from harness.history.confirmation_events import Outcome, ReplayedReply
+from harness.history.script_events import ScriptCall, decoded_call, encoded_call
+from harness.redis.application.checking.execution import Savepoint, tried
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.confirmation.server import FreshServer
+from harness.redis.application.recording.values import commands_in
+
+# Expiry times that `Keyspace.until` does not reveal: those of fields, and those already past.
+_HIDDEN_EXPIRY: Final = frozenset(
+    {"EXPIREAT", "PEXPIREAT", "EXAT", "PXAT", "ABSTTL", "HEXPIRE", "HPEXPIRE", "HEXPIREAT",
+     "HPEXPIREAT", "HSETEX", "HGETEX"}
+)  # fmt: skip
+_RETURNS_TIME: Final = ("TTL", "EXPIRETIME", "XPENDING", "XINFO")  # ends of command names
+
+
+def without_traces(scripts: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the scripts of a recording for the model of a replay.
+
+    A trace is what a script executed in the recorded run. After a lost write it contradicts the
+    fault-free data of the replay, even if the script's reply is the same, and the loss would look
+    like a model defect.
+    """
+    calls = {name: decoded_call(text) for name, text in scripts.items() if name.startswith("#")}
+    return {**scripts, **{n: encoded_call(ScriptCall(library=c.library)) for n, c in calls.items()}}
+
+
+class Comparison:
+    """The replay of one database's operations."""
+
+    def __init__(self, model: ServerModel, server: FreshServer, operations: Sequence[Done]) -> None:
+        self._model, self._server, self._operations = model, server, operations
+        self._keyspace: Keyspace = model.keyspace()
+        self._keys = {key for op in operations for key in op.keys}
+        called = [op.value[2] for op in operations]
+        self._duration_ms = max(called, default=0) - min(called, default=0)
+        self._diverged: set[bytes] = set()  # keys whose replay differs from the recorded run
+        self._expiring: set[bytes] = set()  # keys that may have expired in only one of the two
+
+    def replies(self, counterexamples: Container[int]) -> Iterator[ReplayedReply]:
+        """Replay; yield the counterexamples' replies and the model defects. Raises OSError."""
+        self._server.begin(self._operations)
+        for op in self._operations:
+            if op.f == "exec" and op.known and op.value[1] is None:
+                continue  # it was aborted
+            if not self._server.can_send(op):
+                self._keyspace.forget(op.keys)
+                self._diverged |= op.keys
+                continue
+            called_ms = time.time_ns() // 1_000_000
+            reply = freeze(self._server.send(op))
+            times = called_ms, time.time_ns() // 1_000_000 + 1
+            replayed = replace(op, value=(op.value[0], reply, *times), known=True)
+            outcome = self._compare(op, replayed, is_counterexample=op.call in counterexamples)
+            if not op.is_read:
+                self._track_write(op, replayed)
+            if self._keyspace.unbounded:  # a script may have written any key
+                self._keyspace.unbounded = False
+                self._keyspace.forget(self._keys)
+            if outcome == "model-defect" or op.call in counterexamples:
+                yield ReplayedReply(op.call, outcome, reply)
+
+    def _compare(self, op: Done, replayed: Done, *, is_counterexample: bool) -> Outcome:
+        """Execute an operation in the model, and return what the server's reply shows."""
+        comparable = op.known and self._diverged.isdisjoint(op.keys)
+        reproduced = op.value[1] == replayed.value[1]
+        contradicted = (
+            is_counterexample
+            and comparable
+            and not reproduced
+            and not self._depends_on_clock(op, replayed.value[1])
+            and not self._would_accept(replayed, op.value[1])
+        )
+        if tried(self._keyspace, replayed):
+            return "confirmed" if contradicted else "inconclusive"
+        self._keyspace.forget(op.keys)
+        return "model-defect" if comparable and reproduced else "inconclusive"
+
+    def _would_accept(self, replayed: Done, reply: Any) -> bool:
+        """Return whether the model would accept another reply, without changing its state."""
+        savepoint = Savepoint(self._keyspace, replayed.keys)
+        words, _, *times = replayed.value
+        accepted = tried(self._keyspace, replace(replayed, value=(words, reply, *times)))
+        savepoint.undo_last()
+        return accepted
+
+    def _depends_on_clock(self, op: Done, reply: Any) -> bool:
+        """Return whether a reply may differ from the recorded one because the replay is faster."""
+        if not self._expiring.isdisjoint(op.keys) or not self._server.is_deterministic(op):
+            return True
+        if not any(each[0].upper().endswith(_RETURNS_TIME) for each in commands_in(op.value[0])):
+            return False
+        # A negative number means that the key or its TTL is missing.
+        return not any(type(each) is int and each < 0 for each in (reply, op.value[1]))
+
+    def _track_write(self, op: Done, replayed: Done) -> None:
+        """Note which keys can no longer be compared with the recording after a write."""
+        words, reply, called_ms, _ = replayed.value
+        differs = op.known and reply != op.value[1]
+        if op.whole:
+            self._diverged.clear()
+        elif differs or not self._server.is_deterministic(op):
+            self._diverged |= op.keys
+        elif not self._diverged.isdisjoint(op.keys):
+            if self._model.fixed(op.f, replayed.value, op.keys) is None:
+                self._diverged |= op.keys
+            else:  # it overwrote its keys, whatever they held
+                self._diverged -= op.keys
+        arguments = {str(word).upper() for each in commands_in(words) for word in each}
+        horizon_ms = called_ms + self._duration_ms
+        if (
+            not _HIDDEN_EXPIRY.isdisjoint(arguments)
+            or not self._expiring.isdisjoint(op.keys)
+            or any(self._keyspace.until(key) <= horizon_ms for key in op.keys)
+        ):
+            self._expiring |= op.keys

@@ -1,0 +1,78 @@
+"""Selects the operations to replay for some counterexamples, and puts them in the model's order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.blocking import narrow_blocking
+from harness.redis.application.checking.execution import Span
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import Done, by_database
+from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.search import Found
+
+MAX_COUNTEREXAMPLES: Final = 100  # per replay
+MAX_OPERATIONS: Final = 20_000  # per replay
+
+
+def counterexamples(found: Found) -> dict[int, Done]:
+    """Return the earliest operations whose replies the model rejected, by index."""
+    rejected = [*found.wrong, *found.stale, *(lost.shown for lost in found.lost)]
+    by_index = {op.call: op for op in sorted(rejected, key=lambda op: op.ret)}
+    return dict(list(by_index.items())[:MAX_COUNTEREXAMPLES])
+
+
+def sequences(
+    recorded: Recorded, model: ServerModel, rejected: dict[int, Done]
+) -> Iterable[list[Done]]:
+    """Yield, for each database, the operations on the keys of its counterexamples.
+
+    Operations after a counterexample are included, so that one replay finds every place where the
+    model is wrong about these keys.
+    """
+    budget = MAX_OPERATIONS
+    for database, operations in by_database(recorded.primary_pairs, model).items():
+        keys = {key for op in operations if op.call in rejected for key in rejected[op.call].keys}
+        if keys and not database.startswith("-"):  # a negative number holds function libraries
+            narrow_blocking(operations, model)
+            selected = _connected(operations, keys)[:budget]
+            budget -= len(selected)
+            yield _Order(model).of(selected)
+
+
+def _connected(operations: Sequence[Done], keys: set[bytes]) -> list[Done]:
+    """Return the operations on some keys, and on all keys from which data can flow into them."""
+    writes: dict[bytes, list[Done]] = {}
+    for op in operations:
+        for key in op.keys if len(op.keys) > 1 and not op.is_read and op.f != "other" else ():
+            writes.setdefault(key, []).append(op)
+    pending, visited = list(keys), set()
+    while pending:
+        for op in writes.get(pending.pop(), ()):
+            if op.call not in visited:
+                visited.add(op.call)
+                pending += op.keys - keys
+                keys |= op.keys
+    return [
+        op
+        for op in operations
+        if op.whole or (not keys.isdisjoint(op.keys) and (op.keys <= keys or not op.is_read))
+    ]
+
+
+class _Order(Replay):
+    """Collects the order in which the checker's first pass executes operations."""
+
+    def __init__(self, model: ServerModel) -> None:
+        super().__init__(model, model.keyspace())
+        self._order: list[Done] = []
+
+    def of(self, operations: Sequence[Done]) -> list[Done]:
+        self.run(operations)
+        self._finalize(self._state.spans)
+        return self._order
+
+    def _finalize(self, spans: Sequence[Span]) -> None:
+        self._order += [op for span in spans for op in span.done]

@@ -1,0 +1,185 @@
+"""Sends recorded operations to a fault-free server, without side effects outside that server.
+
+Only commands that the model knows and that name keys are sent, which excludes administrative
+commands. MIGRATE is excluded by name, and an ACL denies it and administrative commands to scripts.
+MOVE and COPY with DB are not sent, because the replay has one database.
+Every command is sent inside MULTI, where blocking commands return immediately.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import IO, Any, Final
+
+from harness.history.application_events import TrafficSeen
+from harness.history.script_events import as_sent, call_number, decoded_call
+from harness.redis.application.checking.operations import Done
+from harness.redis.application.recording.final_read import packed, reply_from
+from harness.redis.application.recording.performed import KEYLESS, SWEEPING
+from harness.redis.application.recording.resp import Words, reply_of
+from harness.redis.application.recording.server import Server
+from harness.redis.application.recording.values import commands_in
+
+REPLY_TIMEOUT_S: Final = 5.0
+_NEVER_SENT: Final = KEYLESS | SWEEPING | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
+_RESTRICT: Final = (b"ACL", b"SETUSER", b"default", b"-@admin", b"-migrate")
+_NONDETERMINISTIC: Final = ("time", "ttl", "rand", "spop", "scan", "xadd", "xclaim", "xautoclaim")
+
+
+def _bytes(word: Any) -> bytes:
+    return word.encode() if type(word) is str else str(word[0]).encode("latin-1")
+
+
+def _is_call(words: Sequence[Any]) -> bool:
+    return str(words[0]).upper().startswith(("EVAL", "FCALL"))
+
+
+class _Connection:
+    def __init__(self, connection: socket.socket) -> None:
+        connection.settimeout(REPLY_TIMEOUT_S)
+        with connection:  # the stream keeps it open
+            self._stream: IO[bytes] = connection.makefile("rwb")  # type: ignore[assignment]
+
+    def send(self, *commands: Words) -> list[Any]:
+        self._stream.write(b"".join(map(packed, commands)))
+        self._stream.flush()
+        return [reply_of(reply_from(self._stream)) for _ in commands]
+
+    def close(self) -> None:
+        self._stream.close()
+
+
+class FreshServer:
+    """A server that was started for the replay. Its methods raise OSError.
+
+    Attributes:
+        sent: The number of operations that were sent.
+    """
+
+    def __init__(
+        self,
+        connect: Callable[[], socket.socket],
+        model: Server,
+        traffic: TrafficSeen,
+        deadline: float,
+    ) -> None:
+        """`deadline`: in `time.monotonic()`; later operations raise TimeoutError."""
+        self.sent = 0
+        self._connect, self._model, self._traffic = connect, model, traffic
+        self._deadline = deadline
+        self._open = ExitStack()
+        self._main = self._connection()
+        self._watchers: dict[int, _Connection] = {}  # by the index of the EXEC
+        self._exec_of: dict[str, int] = {}  # by the number of the WATCH
+        self._runs_scripts = False
+        self._library: str | None = None
+
+    def close(self) -> None:
+        self._open.close()
+
+    def begin(self, operations: Sequence[Done]) -> None:
+        """Empty the server, and prepare to send some operations."""
+        restricted, migrate, _ = self._main.send(
+            _RESTRICT, (b"COMMAND", b"INFO", b"MIGRATE"), (b"FLUSHALL",)
+        )
+        # The restriction also denies ACL, so it succeeds only the first time.
+        self._runs_scripts = self._runs_scripts or restricted == b"OK" or migrate == [None]
+        self._exec_of = {
+            number: op.call
+            for op in operations
+            if op.f == "exec" and op.value[1] is not None
+            for number in op.value[0][1]
+        }
+
+    def can_send(self, op: Done) -> bool:
+        """Return whether an operation may be replayed; if so, load the library that it calls."""
+        words = op.value[0]
+        if op.f == "other":
+            return False
+        if op.whole or words[0] == "WATCH":
+            return True
+        commands = commands_in(words)
+        functions = [each for each in commands if str(each[0]).startswith("FCALL")]
+        if not all(map(self._is_safe, commands)) or len({*map(self._source, functions)}) > 1:
+            return False
+        return all(map(self._load, functions))
+
+    def is_deterministic(self, op: Done) -> bool:
+        """Return whether an operation has no script whose effects may differ in a replay."""
+        calls = [each for each in commands_in(op.value[0]) if _is_call(each)]
+        texts = [" ".join([self._source(each) or "", *map(str, each[2:])]) for each in calls]
+        return not any(word in text.lower() for text in texts for word in _NONDETERMINISTIC)
+
+    def send(self, op: Done) -> Any:
+        """Execute an operation that `can_send` allows; return the reply in the history's form."""
+        if time.monotonic() > self._deadline:
+            raise TimeoutError("the time budget for replaying the commands was used up")
+        self.sent += 1
+        words, recorded = op.value[:2]
+        if op.whole:
+            self._main.send((b"FLUSHDB",))
+            return recorded
+        if words[0] == "WATCH":
+            self._watch(words)
+            return recorded
+        commands = commands_in(words)
+        replies = (recorded or [None] * len(commands)) if op.f == "exec" else [recorded]
+        requests = [self._request(*each) for each in zip(commands, replies, strict=False)]
+        watcher = self._watchers.pop(op.call, None)
+        _, *queued, reply = (watcher or self._main).send((b"MULTI",), *requests, (b"EXEC",))
+        if watcher is not None:
+            watcher.close()
+        if op.f != "exec":
+            reply = reply[0] if type(reply) is list else queued[0]
+        elif type(reply) is dict:  # EXECABORT
+            reply = None
+        return self._model.reply_to(op.f, words, reply)
+
+    def _connection(self) -> _Connection:
+        connection = _Connection(self._connect())
+        self._open.callback(connection.close)
+        return connection
+
+    def _watch(self, words: Sequence[Any]) -> None:
+        """Watch keys on the connection that will send the transaction, if that succeeded."""
+        index = self._exec_of.get(words[1])
+        if index is not None:
+            if index not in self._watchers:
+                self._watchers[index] = self._connection()
+            self._watchers[index].send((b"WATCH", *map(_bytes, words[2:])))
+
+    def _is_safe(self, words: Sequence[Any]) -> bool:
+        command = tuple(map(_bytes, words))
+        if _is_call(words):
+            return self._runs_scripts and self._source(words) is not None
+        use = None if command[0].upper() in _NEVER_SENT else self._model.use_of(command)
+        leaves = command[0].upper() == b"COPY" and b"DB" in map(bytes.upper, command[3:])
+        return use is not None and bool(use[1]) and not leaves
+
+    def _source(self, words: Sequence[Any]) -> str | None:
+        """Return the text of a call's script, or of its function's library, if it was recorded."""
+        scripts = self._traffic.scripts
+        if len(words) > 1 and words[0].startswith("EVALSHA"):
+            return scripts.get(as_sent(words)[1])
+        return scripts.get(decoded_call(scripts.get(f"#{call_number(words)}", "")).library or "")
+
+    def _load(self, words: Sequence[Any]) -> bool:
+        """Load the library of a function call, unless it is the last one that was loaded; return
+        whether the server has it."""
+        source = self._source(words)
+        if source != self._library:
+            commands = (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD", _bytes(source))
+            self._library = source if type(self._main.send(*commands)[1]) is bytes else None
+        return self._library is not None
+
+    def _request(self, words: Sequence[Any], recorded: Any) -> Words:
+        """Return the command to send in place of a recorded command."""
+        command = [_bytes(word) for word in as_sent(words)]
+        if command[0].startswith(b"EVALSHA"):
+            command[:2] = command[0].replace(b"SHA", b""), _bytes(self._source(words))
+        elif command[0].upper() == b"XADD" and type(recorded) is str and b"*" in command[2:]:
+            command[command.index(b"*", 2)] = recorded.encode()  # the id came from the clock
+        return tuple(command)

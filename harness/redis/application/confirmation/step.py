@@ -1,0 +1,102 @@
+"""The step of a run that starts a fault-free server and replays the counterexamples on it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from harness.checkers.datatypes.expiry import ClockErrors
+from harness.errors import HarnessError
+from harness.history.application_events import TrafficSeen
+from harness.history.confirmation_events import Replayed, ReplayedReply
+from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.search import Found
+from harness.redis.application.confirmation.comparison import Comparison, without_traces
+from harness.redis.application.confirmation.selection import counterexamples, sequences
+from harness.redis.application.confirmation.server import FreshServer
+from harness.redis.application.running.final_read import connected
+from harness.redis.application.running.variables import credentials_of
+from harness.results import Run
+from harness.running.assembly import assemble
+from harness.running.context import RunContext
+from harness.running.resolving import model_of_commands
+from harness.running.runner import Runner
+from harness.running.starting import start
+from harness.spec import Spec
+
+TIME_BUDGET_S: Final = 20.0  # per replay
+# The target that starts a single server of the same program.
+_SINGLE_SERVER: Final = {
+    "redis": "redis",
+    "sentinel": "redis",
+    "cluster": "redis",
+    "valkey": "valkey",
+    "memorydb": "memorydb",
+}
+
+
+def why_impossible(spec: Spec) -> str | None:
+    """Return why the harness cannot start another instance of a run's server; None if it can."""
+    if spec.environment != "local":
+        return "the servers were not started from a local binary"
+    if spec.target not in _SINGLE_SERVER or spec.program is not None:
+        return "the harness cannot start a single server of this target"
+    if "=" in (spec.binary or "") or "upgrade-to" in spec.options:
+        return "the nodes ran different binaries"
+    return None
+
+
+def confirm(record: RunRecord, recorded: Recorded, found: Found) -> Replayed | None:
+    """Replay the counterexamples of a checked run; return None if it has none.
+
+    The server has its default configuration and no deliberate bug, so that it cannot reproduce a
+    loss that the run's options caused.
+    """
+    spec = record.spec
+    if not counterexamples(found):
+        return None
+    if (why := why_impossible(spec)) is not None:
+        return Replayed(skipped=why)
+    results: list[Replayed] = []
+
+    async def replay(run: RunContext) -> None:
+        # In a thread, so that Ctrl-C can stop the server, which ends the replay.
+        results.append(await asyncio.to_thread(_replay, run, record, recorded, found))
+
+    try:
+        fresh = Spec(target=_SINGLE_SERVER[spec.target], binary=spec.binary, nodes=1)
+        with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
+            parts = assemble(fresh, Path(folder) / "run")
+            runner = Runner(parts, Run(Path(folder) / "run"), phases=(start, replay))
+            parts.env.run(runner.execute())
+    except (HarnessError, OSError) as e:
+        results.append(Replayed(skipped=f"the server for the replay failed: {e}"[:300]))
+    return results[0] if results else Replayed(skipped="the server for the replay crashed")
+
+
+def _replay(run: RunContext, record: RunRecord, recorded: Recorded, found: Found) -> Replayed:
+    model = model_of_commands(record.target.version)
+    model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
+    rejected = counterexamples(found)
+    address = run.env.control_address(run.env.nodes[0])
+    connect = partial(connected, address, credentials_of(run.target))
+    traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
+    model.learn(without_traces(traffic.scripts))
+    replies: list[ReplayedReply] = []
+    skipped = None
+    server = FreshServer(connect, model, traffic, time.monotonic() + TIME_BUDGET_S)
+    try:
+        with contextlib.closing(server):
+            for operations in sequences(recorded, model, rejected):
+                # Appends one by one, so that the replies before an error are kept.
+                replies.extend(Comparison(model, server, operations).replies(rejected))
+    except OSError as e:
+        skipped = f"the replay ended early: {e}"
+    return Replayed(operations=server.sent, replies=replies, skipped=skipped)

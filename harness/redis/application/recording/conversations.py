@@ -1,0 +1,311 @@
+"""Matches the replies on a connection with its commands.
+
+A server replies once to each command, in order, with these exceptions: pub/sub messages, MONITOR
+lines and invalidations are pushed; SUBSCRIBE and its relatives are confirmed once for each channel;
+and CLIENT REPLY suppresses replies. Which rule applies depends on the connection's state. A server
+may refuse any command that changes this state, so the state is updated from replies, not requests.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.redis.application.recording.resp import Words, reply_of
+from harness.topology import slot_of
+
+# Pub/sub messages in RESP2, which has no type for pushes.
+_MESSAGES: Final = (
+    b"*3\r\n$7\r\nmessage\r\n", b"*3\r\n$8\r\nsmessage\r\n", b"*4\r\n$8\r\npmessage\r\n"
+)  # fmt: skip
+_CONFIRMATION: Final = re.compile(rb"[*>]3\r\n\$\d+\r\n[ps]?(?:un)?subscribe\r\n")
+_MONITOR_LINE: Final = re.compile(rb"\+\d+\.\d+ \[")
+# Errors that refuse CLIENT REPLY SKIP itself, and not the next command that gets a reply.
+_SKIP_REFUSED: Final = re.compile(
+    rb"(?i)-NOAUTH |-(?!ERR Can't execute).*[`'](?:client\|reply|client|reply)[`']"
+)
+_CHANNELS: Final = {  # by command: which of three sets of subscriptions it changes
+    b"SUBSCRIBE": 0, b"PSUBSCRIBE": 1, b"SSUBSCRIBE": 2,
+    b"UNSUBSCRIBE": 0, b"PUNSUBSCRIBE": 1, b"SUNSUBSCRIBE": 2,
+}  # fmt: skip
+_STATEFUL: Final = frozenset(
+    {*_CHANNELS, b"CLIENT", b"DISCARD", b"EXEC", b"HELLO", b"MONITOR", b"MULTI", b"RESET",
+     b"SELECT"}
+)  # fmt: skip
+_REPLICATING: Final = frozenset({b"SYNC", b"PSYNC"})
+_PUSH: Final = ord(">")
+Trace = Sequence[Words]
+
+
+class Exchange(msgspec.Struct, gc=False):
+    """A command and its reply. `name`: the first word in capital letters. `called`, `returned`:
+    when it came from the application and when its reply came from the server, in the recorder's
+    time. `at`: where its frame begins in the file. `reply` is None if none came; `number`: which
+    reply of the connection it was, from 1. `silent`: the server was told not to answer.
+
+    `traces`: the commands that each of its scripts or functions executed, as MONITOR showed them;
+    None if they were not observed completely."""
+
+    name: bytes
+    words: Words
+    called: int
+    at: int
+    returned: int = 0
+    reply: bytes | None = None
+    number: int = 0
+    silent: bool = False
+    traces: Sequence[Trace] | None = None
+
+
+class Conversation:
+    """One connection.
+
+    Attributes:
+        lost: Why later replies cannot be matched with commands; None while they can.
+        replicates: The client follows the server as a replica, and so writes nothing.
+    """
+
+    def __init__(self, done: Callable[[Exchange], None]) -> None:
+        """`done` is called with each exchange, in the order of the commands."""
+        self.lost: str | None = None
+        self.replicates = False
+        self._done = done
+        self._asked: deque[Exchange] = deque()
+        self._replies = 0  # so far, including pushes
+        self._plain = True  # only RESP3 pushes and stateful commands need inspection
+        self._mute = self._skip = self._monitors = self._resp3 = False
+        self._in_multi = False
+        self._multi_began = 0  # the number of the first QUEUED, if no pushes had come between
+        self._queued: list[tuple[int, Exchange]] = []  # stateful commands, by index in EXEC's reply
+        self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
+        self._confirmed = 0  # channels of the oldest pending command
+        self._databases = {b"0"}  # which the server is known to have
+        # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
+        # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
+        self._unsubscribed: Exchange | None = None
+
+    def asked(self, words: Words, time: int, at: int) -> None:
+        """Note a command of the application. `at`: the file offset of its frame."""
+        name = words[0].upper()
+        if name in _REPLICATING:
+            self.replicates = True
+        self._asked.append(Exchange(name, words, time, at))
+
+    def answered(self, data: bytes, time: int) -> None:
+        """Note a reply or a push from the server."""
+        self._replies += 1
+        asked = self._asked
+        if self._plain and asked and data[0] != _PUSH and asked[0].name not in _STATEFUL:
+            first = asked.popleft()
+            first.reply, first.returned, first.number = data, time, self._replies
+            self._done(first)
+            return
+        if self._is_confirmation(data):
+            self._confirm(data, time)
+        elif not self._is_push(data):
+            self._reply(data, time)
+        if self._in_multi and data != b"+QUEUED\r\n":
+            self._multi_began += 1
+        self._plain = not (
+            self._mute or self._skip or self._monitors or self._unsubscribed or self._listens()
+        )
+
+    def ended(self) -> None:
+        """Note that the connection is closed, so pending commands get no reply."""
+        while self._asked:
+            if self._is_silent(self._asked[0], b""):
+                self._finish_silent()
+            else:
+                self._done(self._asked.popleft())
+
+    # --- pushes
+
+    def _listens(self) -> bool:
+        """Return whether the connection is in the subscriber mode of RESP2."""
+        return not self._resp3 and any(self._subscribed)
+
+    def _is_push(self, data: bytes) -> bool:
+        if data[0] == _PUSH or (self._monitors and _MONITOR_LINE.match(data)):
+            return True
+        return data.startswith(_MESSAGES) and self._listens()
+
+    def _is_confirmation(self, data: bytes) -> bool:
+        """Return whether data confirms a change of subscriptions. In other states, an array of the
+        same form is an ordinary reply."""
+        if not _CONFIRMATION.match(data) or type(reply_of(data)[2]) is not int:
+            return False
+        if data[0] == _PUSH or self._listens() or self._unsubscribed:
+            return True
+        while self._asked and self._asked[0].name not in _CHANNELS:
+            if not self._is_silent(self._asked[0], data):
+                return False
+            self._finish_silent()
+        return True
+
+    def _confirm(self, data: bytes, time: int) -> None:
+        """Note a confirmation, and complete the pending command if this is its last channel."""
+        kind, channel, _ = reply_of(data)
+        name, asked = kind.upper(), self._asked
+        if any(each.name == name for each in asked):  # CLIENT REPLY does not suppress confirmations
+            while asked[0].name != name and self._is_silent(asked[0], data):
+                self._finish_silent()
+        self._resp3 = data[0] == _PUSH
+        remaining = self._change_subscriptions(name, channel)
+        if not asked or asked[0].name != name or self._in_multi:
+            return
+        first, channels = asked[0], asked[0].words[1:]
+        if channels and channel != channels[self._confirmed]:
+            return
+        self._confirmed += 1
+        if self._confirmed == len(channels) or not (channels or remaining):
+            self._finish(data, time)
+            self._unsubscribed = first if name == b"SUNSUBSCRIBE" else None
+
+    def _change_subscriptions(self, name: bytes, channel: Any) -> int:
+        """Apply a confirmation; return how many subscriptions of its kind remain."""
+        channels = self._subscribed[_CHANNELS[name]]
+        if type(channel) is bytes:
+            (channels.discard if b"UN" in name[:3] else channels.add)(channel)
+        return len(channels)
+
+    def _redirects_sunsubscribe(self, data: bytes) -> bool:
+        """Return whether data is the real reply to a SUNSUBSCRIBE that a push has completed."""
+        if self._unsubscribed is None or not _redirects(data, self._unsubscribed):
+            self._unsubscribed = None
+            return False
+        if self._asked and _redirects(data, self._asked[0]):
+            return False  # both commands get this reply, so the next one may be dropped instead
+        self._unsubscribed = None
+        return True
+
+    # --- replies
+
+    def _reply(self, data: bytes, time: int) -> None:
+        if self._redirects_sunsubscribe(data):
+            return
+        while self._asked and self._is_silent(self._asked[0], data):
+            self._finish_silent()
+        if not self._asked:
+            if data[:1] != b"-":  # a server refuses a connection with an error
+                self.lost = "the server sent an unsolicited reply"
+            return
+        first = self._asked[0]
+        if first.name == b"EXEC":
+            self._exec(data)
+        elif first.name in _STATEFUL and data[0] not in b"-!":
+            if self._in_multi and data == b"+QUEUED\r\n":
+                self._queue(first)
+            else:
+                self._apply(first)
+        self._finish(data, time)
+
+    def _finish(self, data: bytes, time: int) -> None:
+        first = self._asked.popleft()
+        first.reply, first.returned, first.number = data, time, self._replies
+        self._skip, self._confirmed = False, 0
+        self._done(first)
+
+    def _is_silent(self, first: Exchange, data: bytes) -> bool:
+        """Return whether the oldest pending command gets no reply. `data`: the next reply."""
+        mode = _reply_mode(first) if not (self._in_multi or self._listens()) else None
+        if mode == b"ON":
+            return False
+        if first.name == b"RESET" and len(first.words) == 1:
+            return self._skip
+        if self._mute or self._skip or (self._monitors and first.name == b"MONITOR"):
+            return True
+        if mode == b"OFF":
+            return data[:1] != b"-"
+        if mode == b"SKIP" and data.startswith(b"-BUSY "):
+            self.lost = "a busy server may have refused CLIENT REPLY SKIP"
+        return mode == b"SKIP" and not _SKIP_REFUSED.match(data)
+
+    def _finish_silent(self) -> None:
+        """Complete the oldest pending command, which gets no reply, as if it had succeeded."""
+        first = self._asked.popleft()
+        first.silent, self._skip = True, False
+        name = first.name
+        if name in (b"RESET", b"MULTI", b"DISCARD") and len(first.words) > 1:
+            pass  # refused for its arguments
+        elif self._is_uncertain(first):
+            self.lost = (
+                f"CLIENT REPLY suppressed the reply to {name.decode()}, which may have failed"
+            )
+        elif name in (b"EXEC", b"DISCARD", b"RESET") or not self._in_multi:
+            self._apply(first)
+        self._done(first)
+
+    def _is_uncertain(self, silent: Exchange) -> bool:
+        """Return whether later replies depend on the unseen outcome of a command."""
+        if self._listens():
+            return silent.name in (b"SELECT", b"MULTI", b"HELLO")
+        if self._in_multi:
+            return silent.name in (b"SELECT", b"HELLO", b"CLIENT", *_CHANNELS)
+        return silent.name == b"SELECT" and silent.words[-1] not in self._databases
+
+    # --- state
+
+    def _apply(self, exchange: Exchange) -> None:
+        """Change the state for a command that has succeeded."""
+        name, words = exchange.name, exchange.words
+        if name == b"MULTI":
+            self._in_multi, self._multi_began, self._queued = True, self._replies, []
+        elif name in (b"EXEC", b"DISCARD"):
+            self._in_multi = False
+        elif name == b"SELECT":
+            self._databases.add(words[-1])
+        elif name == b"HELLO" and words[1:2] in ((b"2",), (b"3",)):
+            self._resp3 = words[1] == b"3"
+        elif name == b"MONITOR":
+            self._monitors = True
+        elif name == b"RESET":
+            self._mute = self._monitors = self._resp3 = self._in_multi = False
+            self._subscribed = (set(), set(), set())
+        elif (mode := _reply_mode(exchange)) is not None and not self._listens():
+            self._skip = mode == b"SKIP" and not self._mute
+            self._mute = mode == b"OFF" or (self._mute and mode != b"ON")
+
+    def _queue(self, exchange: Exchange) -> None:
+        """Note a stateful command in a transaction. Some make the reply to EXEC malformed."""
+        replies = 1
+        if exchange.name in _CHANNELS:
+            subscribed = self._subscribed[_CHANNELS[exchange.name]]
+            replies = len(exchange.words) - 1 or max(1, len(subscribed))
+        if replies != 1 or _reply_mode(exchange) in (b"OFF", b"SKIP"):
+            self.lost = f"{exchange.name.decode()} in a transaction changes the number of replies"
+        self._queued.append((self._replies - self._multi_began, exchange))
+
+    def _exec(self, data: bytes) -> None:
+        """End the transaction, and apply the stateful commands that succeeded in it."""
+        queued, self._queued = self._queued if self._in_multi else [], []
+        self._in_multi = False
+        results = reply_of(data) if queued else None
+        if type(results) is not list:
+            return
+        for index, exchange in queued:
+            result = results[index] if index < len(results) else {}
+            if exchange.name in _CHANNELS and type(result) is list and len(result) == 3:
+                self._change_subscriptions(exchange.name, result[1])
+            elif type(result) is not dict:
+                self._apply(exchange)
+
+
+def _reply_mode(exchange: Exchange) -> bytes | None:
+    """Return ON, OFF or SKIP for a well-formed CLIENT REPLY, else None."""
+    words = exchange.words
+    if exchange.name != b"CLIENT" or len(words) != 3 or words[1].upper() != b"REPLY":
+        return None
+    mode = words[2].upper()
+    return mode if mode in (b"ON", b"OFF", b"SKIP") else None
+
+
+def _redirects(data: bytes, exchange: Exchange) -> bool:
+    """Return whether data is MOVED for the slot of one of a command's arguments."""
+    return data.startswith(b"-MOVED ") and any(
+        data.startswith(b"-MOVED %d " % slot_of(word.decode("latin-1")))
+        for word in exchange.words[1:]
+    )

@@ -1,0 +1,240 @@
+"""The final read: all state that the application's writes can have changed, read after it ended.
+
+An application rarely reads what it wrote before a failover, so a loss would go unnoticed. The final
+read produces ordinary frames, which are interpreted and checked like the application's own.
+
+It reads each key's type, value and TTL, the TTLs of hash fields, a stream's last id, consumer
+groups, consumers and pending entries, an array's insert position, a vector set's vectors and
+attributes, and the function libraries. A key of another module's type has no known read command, so
+only its type is read, and the checker reports the key as unchecked.
+
+Key names come from the recording, because missing keys matter most. Where scripts have computed key
+names, KEYS adds those that exist.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
+from itertools import compress, islice
+from typing import IO, Any, Final
+
+from harness.redis.application.recording.frames import (
+    BY_APPLICATION,
+    CLOSED,
+    OPENED,
+    REPLY,
+    REQUEST,
+    Batch,
+    batch_of,
+    heard,
+)
+from harness.redis.application.recording.performed import ANY
+from harness.redis.application.recording.resp import Words, reply_of
+
+Key = tuple[int, bytes]  # database and name
+Read = tuple[bytes, Words]  # a key, and a command that reads some of its state
+_NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB index is out of")
+FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
+AT_ONCE: Final = 200  # commands in one pipeline
+FIELDS_AT_ONCE: Final = 1000  # hash fields in one HPTTL
+_VALUE_READS: Final[Mapping[bytes, Words]] = {
+    b"+string\r\n": (b"GET",),
+    b"+hash\r\n": (b"HGETALL",),
+    b"+list\r\n": (b"LRANGE", b"0", b"-1"),
+    b"+set\r\n": (b"SMEMBERS",),
+    b"+zset\r\n": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
+    b"+stream\r\n": (b"XRANGE", b"-", b"+"),
+    b"+array\r\n": (b"ARSCAN", b"0", b"%d" % (2**64 - 2)),
+    b"+vectorset\r\n": (b"VRANGE", b"-", b"+"),
+}
+# A server without one of these commands is read without it.
+_OPTIONAL: Final = frozenset({b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"})
+# The commands whose replies may call for more reads, see `_next_reads`.
+_REVEALING: Final = frozenset({b"TYPE", b"VCARD", b"VRANGE", b"VRANDMEMBER", b"HGETALL", b"XINFO"})
+_ERROR: Final = ord("-")
+_UNKNOWN: Final = (b"-ERR unknown command", b"-ERR unknown subcommand")
+
+
+def read_all(
+    server: socket.socket, node: str, keys: Mapping[int, Sequence[bytes]], number: int
+) -> Generator[Batch, None, dict[Key, str]]:
+    """Read keys on a connection to a node, and yield the frames.
+
+    Args:
+        server: The connection.
+        node: The name of the node.
+        keys: Key names by database. `ANY` adds all keys that the server lists, and `FUNCTIONS` the
+            function libraries.
+        number: The number of the connection in the frames.
+
+    Returns:
+        The keys that the server refused to read, each with its error.
+
+    Raises:
+        OSError: The connection failed.
+    """
+    refused: dict[Key, str] = {}
+    yield Batch(OPENED, number, time.monotonic_ns(), [node.encode()])
+    with server.makefile("rb") as replies:
+        reader = _Reader(server, replies, number)
+        for database, names in keys.items():
+            errors = yield from reader.database(database, names)
+            refused.update({(database, key): error for key, error in errors.items()})
+    yield Batch(CLOSED, number, time.monotonic_ns(), [BY_APPLICATION])
+    return refused
+
+
+def _next_reads(
+    key: bytes, command: Words, reply: bytes, unsupported: Container[bytes]
+) -> Iterator[Words]:
+    """Yield the commands that read the state which a successful reply has revealed."""
+    if command[0] == b"TYPE" and reply in _VALUE_READS:
+        name, *arguments = _VALUE_READS[reply]
+        yield name, key, *arguments
+        yield b"PTTL", key
+        if name == b"XRANGE":
+            yield b"XINFO", b"STREAM", key
+            yield b"XINFO", b"GROUPS", key
+        elif name == b"ARSCAN":
+            yield b"ARNEXT", key
+        elif name == b"VRANGE":
+            yield b"VCARD", key
+    elif command[0] == b"VCARD" and b"VRANGE" in unsupported:  # before Redis 8.4
+        if type(count := reply_of(reply)) is int:
+            yield b"VRANDMEMBER", key, b"%d" % count
+    elif command[0] in (b"VRANGE", b"VRANDMEMBER"):
+        for element in _array(reply_of(reply)):
+            if type(element) is bytes:
+                yield b"VEMB", key, element
+                yield b"VGETATTR", key, element
+    elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
+        fields = [field for field in _array(reply_of(reply))[::2] if type(field) is bytes]
+        for first in range(0, len(fields), FIELDS_AT_ONCE):
+            some = fields[first : first + FIELDS_AT_ONCE]
+            yield b"HPTTL", key, b"FIELDS", b"%d" % len(some), *some
+    elif command[:2] == (b"XINFO", b"GROUPS"):
+        for group in map(_array, _array(reply_of(reply))):
+            group_name, pending = _field(group, b"name"), _field(group, b"pending")
+            if type(group_name) is bytes and type(pending) is int:
+                # One more than there are, so that the reply shows that it is complete.
+                yield b"XPENDING", key, group_name, b"-", b"+", b"%d" % (pending + 1)
+                yield b"XINFO", b"CONSUMERS", key, group_name
+
+
+def _array(reply: Any) -> list[Any]:
+    """Return the elements of a reply; none if a faulty server has sent something else."""
+    return reply if type(reply) is list else []
+
+
+def _field(pairs: Sequence[Any], name: bytes) -> Any:
+    return next((pairs[i + 1] for i in range(0, len(pairs) - 1, 2) if pairs[i] == name), None)
+
+
+def _is_error(reply: bytes) -> bool:
+    return reply[0] == _ERROR
+
+
+def _text(error: bytes) -> str:
+    return error[1:].decode(errors="replace").strip()
+
+
+class _Reader:
+    """The final read on one connection."""
+
+    def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
+        self._server, self._replies, self._number = server, replies, number
+        self._recorded = 0  # replies
+        self._unsupported: set[bytes] = set()
+
+    def database(
+        self, database: int, names: Sequence[bytes]
+    ) -> Generator[Batch, None, dict[bytes, str]]:
+        """Read keys of a database; return the errors by key."""
+        (selected,) = yield from self._pipeline([(b"SELECT", b"%d" % database)])
+        if selected.startswith(_NO_SUCH_DATABASE):  # a MOVE or COPY to it must have failed
+            return {}
+        if _is_error(selected):  # else the keys of another database would be read
+            return dict.fromkeys(names, _text(selected))
+        errors: dict[bytes, str] = {}
+        keys = dict.fromkeys(names)
+        if ANY in keys:
+            (listed,) = yield from self._pipeline([(b"KEYS", b"*")])
+            if type(found := reply_of(listed)) is list:
+                keys.update((key, None) for key in found if type(key) is bytes)
+            else:
+                errors[ANY] = _text(listed)
+        first = (
+            (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (b"TYPE", key))
+            for key in keys
+            if key != ANY
+        )
+        yield from self._read(first, errors)
+        return errors
+
+    def _read(self, reads: Iterable[Read], errors: dict[bytes, str]) -> Iterator[Batch]:
+        """Send reads in pipelines, each followed by the reads that its replies call for."""
+        wanted = (read for read in reads if read[1][0] not in self._unsupported)
+        while some := list(islice(wanted, AT_ONCE)):
+            replies = yield from self._pipeline([command for _, command in some])
+            more: list[Read] = []
+            for (key, command), reply in zip(some, replies, strict=True):
+                if _is_error(reply):
+                    if _is_unsupported(command, reply):
+                        self._unsupported.add(command[0])
+                    else:
+                        errors.setdefault(key, _text(reply))
+                elif command[0] in _REVEALING:
+                    for following in _next_reads(key, command, reply, self._unsupported):
+                        more.append((key, following))
+            yield from self._read(more, errors)
+
+    def _pipeline(self, commands: Sequence[Words]) -> Generator[Batch, None, list[bytes]]:
+        """Send commands, yield their frames and return the raw replies.
+
+        Frames are yielded after the last reply, so the consumer's work does not lengthen the
+        operations. Optional commands that the server lacks get no frames: they would count as
+        failures of the application.
+        """
+        number, requests = self._number, [packed(command) for command in commands]
+        called = time.monotonic_ns()
+        self._server.sendall(b"".join(requests))
+        replies = [reply_from(self._replies) for _ in requests]
+        returned = time.monotonic_ns()
+        recorded = replies
+        if any(map(_is_error, replies)):
+            kept = [not _is_unsupported(*each) for each in zip(commands, replies, strict=True)]
+            requests, recorded = list(compress(requests, kept)), list(compress(replies, kept))
+        yield Batch(REQUEST, number, called, requests)
+        yield Batch(REPLY, number, returned, recorded)
+        self._recorded += len(recorded)
+        yield batch_of(heard(number, returned, self._recorded))
+        return replies
+
+
+def _is_unsupported(command: Words, reply: bytes) -> bool:
+    return reply.startswith(_UNKNOWN) and command[0] in _OPTIONAL
+
+
+def packed(command: Sequence[bytes]) -> bytes:
+    """Encode a command in RESP."""
+    if len(command) == 2:  # most commands of the final read
+        name, key = command
+        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(key), key)
+    request = [b"*%d\r\n" % len(command)]
+    for word in command:
+        request.append(b"$%d\r\n%b\r\n" % (len(word), word))
+    return b"".join(request)
+
+
+def reply_from(replies: IO[bytes]) -> bytes:
+    """Return the next reply in RESP2, as it came. Raises OSError."""
+    head = replies.readline()
+    if head[-2:] != b"\r\n":
+        raise ConnectionResetError("the server closed the connection")
+    if head[0] not in b"$*" or head[1] in b"-":  # a single line, or null
+        return head
+    if head[0] in b"$":
+        return head + replies.read(int(head[1:]) + 2)
+    return head + b"".join([reply_from(replies) for _ in range(int(head[1:]))])

@@ -1,0 +1,47 @@
+"""Limits the memory that checking a recording takes.
+
+The full check keeps all its commands in memory, and an application may send any number. Commands
+beyond the budget are omitted, and the run reports that. Otherwise the kernel could kill the
+harness, and there would be no verdict at all.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from harness.redis.application.recording.frames import REPLY, REQUEST, Batch
+from harness.redis.application.recording.replies import LONG
+
+MAX_BYTES: Final = 6 << 30
+_COMMAND_BYTES: Final = 1700
+_LINE_BYTES: Final = 50  # for each line of a command and of its reply
+
+
+class MemoryBudget:
+    """Attributes:
+    operations: How many short operations fit into the budget.
+    """
+
+    def __init__(self, max_bytes: int) -> None:
+        self.operations = max_bytes // (_COMMAND_BYTES + 6 * _LINE_BYTES)
+        self._left = max_bytes
+        self._long: set[int] = set()  # the hashes of long replies
+
+    def charge(self, batch: Batch) -> int:
+        """Subtract the memory that a batch needs; return how many of its frames fit."""
+        for index, data in enumerate(batch.data):
+            if batch.kind == REQUEST:
+                self._left -= _COMMAND_BYTES + _LINE_BYTES * data.count(b"\r\n")
+            elif batch.kind == REPLY and not self._is_shared(data):
+                self._left -= _LINE_BYTES * data.count(b"\r\n")
+            if self._left < 0:
+                return index
+        return len(batch.data)
+
+    def _is_shared(self, reply: bytes) -> bool:
+        """Return whether a long reply occurred before, so that it takes no more memory."""
+        if len(reply) < LONG:
+            return False
+        known = hash(reply) in self._long
+        self._long.add(hash(reply))
+        return known

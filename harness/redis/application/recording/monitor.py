@@ -1,0 +1,217 @@
+"""Matches a server's MONITOR output to the recorded commands.
+
+MONITOR reveals two things that replies do not: when each command was executed, and which commands
+a script executed. The time is only a hint, which is used if it lies between request and reply. A
+trace is evidence, so it is used only if arguments, order and time all match, and if the output is
+known to be complete past the script: a killed server may not have sent its last lines.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import IO, Final, NamedTuple
+
+from harness.redis.application.recording.conversations import Exchange, Trace
+from harness.redis.application.recording.resp import Words, words_of
+
+GAP: Final = b"\r\n+gap\r\n"  # written where the observer lost its connection
+CLOSED: Final = b"+closed\r\n"  # written where the server closed it after a complete write
+CHUNK_BYTES: Final = 1 << 15
+END_NS: Final = 1 << 62  # after all output
+RESOLUTION_NS: Final = 2_000  # of MONITOR's timestamps, which are truncated to microseconds
+SCRIPT_CALLS: Final = frozenset(
+    {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
+)
+# Groups: the time, a command of a script, the client's port, and the arguments if they are needed
+# (a script call or a PING); or else the marker GAP or CLOSED. The literal prefix makes the search
+# for the next line fast.
+_LINE: Final = re.compile(
+    rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
+    rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|)|(gap|closed))'
+)
+
+
+class _ScriptCall:
+    """A script call as MONITOR showed it.
+
+    Attributes:
+        ended: The output shows that the script has ended.
+        continued_ns: The time until which the output is known to have no gap after it.
+    """
+
+    def __init__(self, arguments: bytes, time_ns: int, stretch: list[int]) -> None:
+        self.arguments = arguments
+        self.time_ns = time_ns
+        self.commands: list[bytes] = []
+        self.ended = False
+        self._stretch = stretch
+
+    @property
+    def continued_ns(self) -> int:
+        return self._stretch[0]
+
+
+class _Client(NamedTuple):
+    """The lines of one connection that no recorded command has claimed yet."""
+
+    times: deque[int]
+    scripts: deque[_ScriptCall]
+
+
+class _Output:
+    """The MONITOR output of one node, which is read as far as it is needed."""
+
+    def __init__(self, file: IO[bytes], offset_ns: int) -> None:
+        file.seek(0)
+        self.clients: dict[bytes, _Client] = {}
+        self.followed: set[bytes] = set()  # the ports of open recorded connections
+        self.has_traces = True
+        self.read_ns = -1
+        self._file, self._offset_ns = file, offset_ns
+        self._rest = b""
+        self._stretch = [-1]  # the time of the latest line since the last gap
+        self._script: _ScriptCall | None = None
+
+    def client(self, port: bytes) -> _Client:
+        found = self.clients.get(port)
+        if found is None:
+            found = self.clients[port] = _Client(deque(), deque())
+        return found
+
+    def read_past(self, time_ns: int) -> None:
+        while self.read_ns <= time_ns:
+            self._read_chunk(time_ns)
+
+    def read_rest(self, script: _ScriptCall, now_ns: int) -> None:
+        """Read on for as long as more commands of a script may follow."""
+        while script is self._script and self.read_ns < END_NS:
+            self._read_chunk(now_ns)
+
+    def _read_chunk(self, now_ns: int) -> None:
+        self._drop_others(now_ns)
+        more = self._file.read(max(CHUNK_BYTES, len(self._rest)))
+        if not more:
+            self.read_ns = END_NS
+            return
+        lines, _, self._rest = (self._rest + more).rpartition(b"\n")
+        self._take(b"\n" + lines)
+
+    def _drop_others(self, time_ns: int) -> None:
+        """Forget the past lines of replication links and of the harness's own connections."""
+        for port in self.clients.keys() - self.followed:
+            times = self.clients[port].times
+            if not times or times[-1] < time_ns:
+                del self.clients[port]
+
+    def _take(self, lines: bytes) -> None:
+        clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
+        for seconds, of_script, port, arguments, marker in _LINE.findall(lines):
+            if marker:
+                if self._script is not None:
+                    self._script.ended = marker == b"closed"
+                self._stretch, self._script = [-1], None
+                continue
+            shown_ns = int(float(seconds) * 1e9) - offset_ns
+            # Several commands may be executed within one microsecond.
+            time_ns = shown_ns if shown_ns > time_ns else time_ns + 1
+            self._stretch[0] = time_ns
+            if of_script:
+                if self._script is None:  # some versions show FCALL after its commands
+                    self.has_traces = False
+                else:
+                    self._script.commands.append(of_script)
+                continue
+            client = clients.get(port) or self.client(port)
+            client.times.append(time_ns)
+            if self._script is None and not arguments:
+                continue
+            if arguments[:2] in (b'"P', b'"p'):  # a PING may be answered during a script
+                continue
+            if self._script is not None:
+                self._script.ended, self._script = True, None
+            if arguments:
+                self._script = _ScriptCall(arguments, time_ns, self._stretch)
+                client.scripts.append(self._script)
+        self.read_ns = time_ns
+
+
+class Monitored:
+    """What MONITOR showed of one recorded connection."""
+
+    def __init__(self, output: _Output, port: bytes, opened_ns: int) -> None:
+        self._output, self._port = output, port
+        output.followed.add(port)
+        self._times, self._scripts = output.client(port)
+        # An earlier connection may have had the same port.
+        while self._scripts and self._scripts[0].time_ns < opened_ns:
+            self._scripts.popleft()
+
+    def close(self) -> None:
+        self._output.followed.discard(self._port)
+
+    def executed_ns(self, exchange: Exchange) -> int:
+        """Return when an answered command was probably executed: a time between its request and its
+        reply. Call this once for each command, in the order of the connection."""
+        returned, times = exchange.returned, self._times
+        if self._output.read_ns <= returned:
+            self._output.read_past(returned)
+        called = exchange.called
+        while times and times[0] <= returned:
+            time_ns = times.popleft()
+            if time_ns >= called:
+                return time_ns
+        return returned
+
+    def traces(self, exchange: Exchange, calls: Sequence[Words]) -> list[Trace] | None:
+        """Return the commands that each script call of an exchange executed; None if any is not
+        certain. For an answered exchange, call this after `executed_ns`."""
+        self._output.read_past(exchange.returned)
+        found = [self._trace(exchange, call) for call in calls]
+        if not self._output.has_traces or None in found:
+            return None
+        return [trace for trace in found if trace is not None]
+
+    def _trace(self, exchange: Exchange, call: Words) -> Trace | None:
+        scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS
+        while scripts and words_of(scripts[0].arguments) != call:
+            if scripts[0].time_ns >= earliest:
+                return None
+            scripts.popleft()
+        if not scripts:
+            return None
+        # A refused call may have no line. Otherwise the line is consumed even if its time is wrong,
+        # so that a wrong clock cannot shift identical calls against each other.
+        in_time = earliest <= scripts[0].time_ns <= exchange.returned
+        if not in_time and (exchange.reply is None or exchange.reply[:1] not in b"*~%:$+_,#=("):
+            return None
+        script = scripts.popleft()
+        if exchange.reply is None:
+            self._output.read_rest(script, exchange.returned)
+        if not in_time or not (script.ended or script.continued_ns > exchange.returned):
+            return None
+        return [words_of(command) for command in script.commands]
+
+
+class Monitor:
+    """The MONITOR output of all observed nodes, for one pass over a recording."""
+
+    def __init__(self, files: Mapping[str, IO[bytes]], offset_ns: int) -> None:
+        """`offset_ns`: by how much the wall clock is ahead of the recorder's clock."""
+        self._outputs = {node: _Output(file, offset_ns) for node, file in files.items()}
+
+    def connection(self, node: str, port: bytes, opened_ns: int) -> Monitored | None:
+        """Begin to follow a connection; return None if its node was not observed."""
+        output = self._outputs.get(node)
+        return None if output is None else Monitored(output, port, opened_ns)
+
+    def earliest_unanswered_ns(self, now_ns: int) -> int:
+        """Return the earliest execution time of the commands whose replies are still to come."""
+        earliest = now_ns
+        for output in self._outputs.values():
+            if output.followed:
+                output.read_past(now_ns)
+                waiting = (output.clients[port].times for port in output.followed)
+                earliest = min(earliest, *(times[0] for times in waiting if times), now_ns)
+        return earliest

@@ -1,0 +1,369 @@
+"""Turns recorded frames into the operations of a history.
+
+Each connection is followed separately (`conversations`, `sessions`), and its operations are
+collected (`performed`) until the last frame, because only then is it known which keys belong
+together and which replies the application received. With a streaming check, most operations are
+verified while they are read and are not collected (`sampling`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from harness.errors import HistoryError
+from harness.history.application_events import TrafficSeen
+from harness.history.events import NodeRole
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.conversations import Conversation, Exchange
+from harness.redis.application.recording.final_read import FUNCTIONS
+from harness.redis.application.recording.frames import HEAD_BYTES, HEARD, REPLY, REQUEST, Batch
+from harness.redis.application.recording.grouping import grouped, looked_into
+from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
+from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
+from harness.redis.application.recording.ordering import Operations
+from harness.redis.application.recording.performed import ANY, Collected, Performed
+from harness.redis.application.recording.resp import Words, words_of_each
+from harness.redis.application.recording.roles import Primaries, find_replicas
+from harness.redis.application.recording.sampling import Sampler, StreamingCheck
+from harness.redis.application.recording.server import Server
+from harness.redis.application.recording.sessions import Session
+from harness.redis.application.recording.values import Values
+
+NAMED: Final = 20  # commands and reasons in what is said of the whole
+LONG: Final = 80  # characters of each reason
+UNSEEN: Final = "another connection could not be followed from then on"
+MAX_LAG_NS: Final = 500_000_000  # for which the streaming check waits for a late reply
+Calls = Counter[tuple[str, bytes]]  # by node and name of the command
+Last = Callable[[Sequence[tuple[int, bytes]], int], Iterable[Batch]]
+
+
+def nothing_last(written: Sequence[tuple[int, bytes]], number: int) -> Iterable[Batch]:
+    """Add nothing to a file of frames."""
+    return ()
+
+
+class Recording(NamedTuple):
+    """What an application said to servers. `seen`: what the history says of it as a whole.
+    `executed`: how often each node executed each command, by (node, name); `unanswered`: how often
+    it may have, beside. `keys`: those that were used, each with its database; None if scripts may
+    have used any. `cut`: when it ends, in ns of the history, if there was no room for more.
+    `verified_keys`: the written keys of which the history has only a sample of the operations."""
+
+    operations: Operations
+    seen: TrafficSeen
+    executed: Calls
+    unanswered: Calls
+    keys: Sequence[tuple[int, bytes]] | None
+    cut: int | None = None
+    verified_keys: Sequence[tuple[int, bytes]] = ()
+
+
+class _Connection:
+    """A recorded connection.
+
+    Attributes:
+        monitored: What MONITOR showed of it, if its node was observed.
+    """
+
+    def __init__(self, session: Session, connections: _Connections) -> None:
+        self.conversation = Conversation(self._done)
+        self.monitored: Monitored | None = None
+        self.time = 0  # of the last frame
+        self._session, self._all = session, connections
+        self._operations = connections.collected.operations
+        self._check = None if connections.sampler is None else connections.sampler.check
+        # Operations whose replies the application has not received yet, with the reply's number.
+        self._unheard: deque[tuple[int, Performed]] = deque()
+        self._queued_scripts: list[Words] = []
+
+    def heard(self, replies: int) -> None:
+        while self._unheard and self._unheard[0][0] <= replies:
+            self._unheard.popleft()
+
+    def end(self) -> None:
+        self.conversation.ended()
+        for _, made in self._unheard:
+            made.heard = False
+        self._unheard.clear()
+        if self.monitored is not None:
+            self.monitored.close()
+
+    def _done(self, exchange: Exchange) -> None:
+        reply, monitored = exchange.reply, self.monitored
+        if reply is None:
+            executed_ns, exchange.returned = exchange.returned, self.time
+            self._all.unanswered[self._session.node, exchange.name] += 1
+        elif monitored is None:
+            executed_ns = exchange.returned
+        else:
+            executed_ns = monitored.executed_ns(exchange)
+        if (exchange.name in SCRIPT_CALLS or self._queued_scripts) and monitored is not None:
+            self._trace(monitored, exchange)
+        if self._check is not None:
+            self._check.executed_ns = executed_ns
+        elif reply is not None and reply[0] not in b"-!":  # needed only for existing servers
+            self._all.executed[self._session.node, exchange.name] += 1
+        made = self._operations
+        before = len(made)
+        self._session.take(exchange)
+        if len(made) > before and reply is not None:
+            self._unheard.extend((exchange.number, each) for each in made[before:])
+
+    def _trace(self, monitored: Monitored, exchange: Exchange) -> None:
+        """Add to a script call, or to the EXEC of queued calls, what the scripts executed."""
+        reply = exchange.reply
+        if exchange.name in SCRIPT_CALLS:
+            if reply == b"+QUEUED\r\n" or (reply is None and self._session.in_transaction):
+                self._queued_scripts.append(exchange.words)
+            else:
+                exchange.traces = monitored.traces(exchange, [exchange.words])
+        elif exchange.name in (b"EXEC", b"DISCARD", b"RESET"):
+            calls, self._queued_scripts = self._queued_scripts, []
+            may_have_run = reply is None or (reply[:1] == b"*" and reply[1:2] != b"-")
+            if exchange.name == b"EXEC" and may_have_run:
+                exchange.traces = monitored.traces(exchange, calls)
+
+
+class _Connections:
+    """One pass over the connections of a file.
+
+    Attributes:
+        opened: When each connection was opened, and to which node.
+        lost: How many connections could not be followed to their end, by reason.
+        until: When the first connection was lost, or the recording was cut.
+        is_cut: When the memory limit was reached.
+    """
+
+    def __init__(
+        self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int
+    ) -> None:
+        self.collected = Collected(server)
+        self.sampler = None if check is None else Sampler(check, self.collected, commands)
+        self.opened: dict[int, tuple[int, str]] = {}
+        self.commands = 0
+        self.lost: Counter[str] = Counter()
+        self.executed: Calls = Counter()
+        self.unanswered: Calls = Counter()
+        self.until: int | None = None
+        self.is_cut: int | None = None
+        self._monitor = monitor
+        self._open: dict[int, _Connection] = {}
+        self._at = 0  # where the next frame begins
+
+    @property
+    def must_restart(self) -> bool:
+        """Whether the streaming check cannot be used for this recording."""
+        return self.sampler is not None and (self.sampler.check.gave_up or self.until is not None)
+
+    def read(self, path: Path, most_bytes: int) -> None:
+        budget, kept = MemoryBudget(most_bytes), self.collected.operations
+        for batch in frames.read_batches(path):
+            if self.sampler is None:
+                fitting = budget.charge(batch)
+            else:
+                fitting = len(batch.data) if len(kept) < budget.operations else 0
+            if fitting < len(batch.data):
+                if fitting:
+                    self.take(Batch(batch.kind, batch.connection, batch.time, batch.data[:fitting]))
+                self.cut(batch.time)
+                return
+            self.take(batch)
+            if batch.kind == HEARD and self.must_restart:
+                return
+
+    def take(self, batch: Batch) -> None:
+        at, kind, time = self._at, batch.kind, batch.time
+        connection = self._open.get(batch.connection)
+        if kind == REQUEST and connection is not None:
+            connection.time, asked = time, connection.conversation.asked
+            self.commands += len(batch.data)
+            for data, words in zip(batch.data, words_of_each(batch.data), strict=True):
+                if words:
+                    asked(words, time, at)
+                at += HEAD_BYTES + len(data)
+            self._at = at
+            return
+        self._at = at + HEAD_BYTES * len(batch.data) + sum(map(len, batch.data))
+        if kind == REPLY and connection is not None:
+            connection.time, conversation = time, connection.conversation
+            for data in batch.data:
+                conversation.answered(data, time)
+                if conversation.lost is not None:
+                    self._lose(batch, conversation.lost)
+                    return
+        else:
+            for data in batch.data:
+                self._take_event(batch, data)
+
+    def _take_event(self, batch: Batch, data: bytes) -> None:
+        kind, connection = batch.kind, self._open.get(batch.connection)
+        if connection is None:  # unless it is new, it was lost before
+            if kind == frames.OPENED:
+                self._begin(batch, data.decode())
+            return
+        connection.time = batch.time
+        if kind == HEARD:
+            connection.heard(int.from_bytes(data, "little"))
+            self._advance_check(batch.time)
+        elif kind == frames.PORT and self._monitor is not None:
+            since, node = self.opened[batch.connection]
+            connection.monitored = self._monitor.connection(node, data, since)
+        elif kind == frames.LOST:
+            self._lose(batch, data.decode())
+        elif kind == frames.CLOSED:
+            self._open.pop(batch.connection).end()
+
+    def _advance_check(self, now_ns: int) -> None:
+        if self.sampler is not None and self.sampler.check.is_due():
+            until = now_ns
+            if self._monitor is not None:
+                until = max(self._monitor.earliest_unanswered_ns(now_ns), now_ns - MAX_LAG_NS)
+            self.sampler.check.execute_until(until)
+
+    def _begin(self, batch: Batch, node: str) -> None:
+        self.opened[batch.connection] = batch.time, node
+        session = Session(batch.connection, node, self.sampler or self.collected)
+        self._open[batch.connection] = _Connection(session, self)
+
+    def _lose(self, batch: Batch, why: str) -> None:
+        connection = self._open.pop(batch.connection)
+        connection.end()
+        if not connection.conversation.replicates:
+            self.lost[why] += 1
+            self.until = batch.time if self.until is None else self.until
+
+    def cut(self, time: int) -> None:
+        """Follow no connection from this time on."""
+        self.is_cut = time
+        self.until = time if self.until is None else self.until
+
+    def end(self) -> None:
+        for connection in self._open.values():
+            connection.end()
+        self._open.clear()
+
+
+def operations(
+    path: Path,
+    *,
+    since: Callable[[int], int],
+    ahead_ms: float,
+    server: Server,
+    primaries: Primaries = (),
+    said: Sequence[NodeRole] = (),
+    whole: bool = False,
+    last: Last = nothing_last,
+    most_bytes: int = MAX_BYTES,
+    monitor: Callable[[], Monitor | None] = lambda: None,
+    check: StreamingCheck | None = None,
+    commands: int = 0,
+) -> Recording:
+    """Read a file of frames.
+
+    `since`: returns a time of the recorder's clock as one of the history, in ns. `ahead_ms`: by how
+    much the server's wall clock is ahead of the recorder's. `primaries`: since when, in ns of the
+    history, a shard has had which primary, if that is known; `said`: what nodes said of their
+    roles. `whole`: long values are never replaced by their digests. The file is read again for long
+    values while the operations are taken. `last`: returns frames that are added to the file, given
+    the keys that were written, each with its database, and a number for a new connection; `ANY`
+    stands for those that scripts may have written without naming them. `most_bytes`: of memory that
+    a verdict may take; later commands are left out. `monitor`: returns the nodes' MONITOR output
+    from its beginning. `check`: verifies operations, of which only a sample is kept; `commands` is
+    then the approximate size of the recording. Raises `HistoryError`.
+    """
+
+    def read(check: StreamingCheck | None) -> _Connections:
+        connections = _Connections(server, monitor(), check, commands)
+        connections.read(path, most_bytes)
+        return read(None) if connections.must_restart else connections
+
+    connections = read(check)
+    if connections.until is None:  # nothing later than that would be checked
+        _append_final_read(path, connections, last)
+    connections.end()
+    if connections.sampler is not None:
+        check = connections.sampler.check
+        if check.finish() or connections.must_restart:
+            connections = read(None if connections.must_restart else check)
+            connections.end()
+    collected, sampler = connections.collected, connections.sampler
+    made = grouped(collected)
+    if connections.until is not None:
+        made = _before(made, connections.until)
+    find_replicas(made, connections.opened, primaries, said, since, collected.needs_primary)
+    values = Values(path, looked_into(collected.keys, made), whole=whole)
+    scripts_wrote_anywhere = not _written(collected).isdisjoint(collected.anys())
+    return Recording(
+        Operations(
+            made, collected.keys, values, since, ahead_ms, sampler.sampled if sampler else ()
+        ),
+        _seen(connections, collected),
+        connections.executed,
+        connections.unanswered,
+        None if scripts_wrote_anywhere else collected.keys.names,
+        None if connections.is_cut is None else since(connections.is_cut),
+        sampler.check.written() if sampler else (),
+    )
+
+
+def _written(collected: Collected) -> set[int]:
+    return {key for each in collected.operations if each.writes for key in each.keys}
+
+
+def _append_final_read(path: Path, connections: _Connections, last: Last) -> None:
+    collected = connections.collected
+    names = [collected.keys.names[key] for key in sorted(_written(collected) - collected.anys())]
+    if connections.sampler is not None:
+        connections.sampler.check.in_final_read = True
+        names = list(dict.fromkeys([*names, *connections.sampler.check.written()]))
+    names += [(database, ANY) for database in collected.scripted()]
+    if collected.asked["FUNCTION"]:
+        names.append((0, FUNCTIONS))
+    try:
+        with path.open("ab") as file:
+            for batch in last(names, max(connections.opened, default=0) + 1):
+                frames.write_batch(file, batch)
+                connections.take(batch)
+    except OSError as e:
+        raise HistoryError(f"cannot write {path}: {e.strerror or e}") from e
+
+
+def _before(performed: list[Performed], time: int) -> list[Performed]:
+    """Return the operations until a time. What came later may have met with writes that nobody
+    followed, and so may the answers to what was under way."""
+    for each in performed:
+        if each.returned >= time and each.type == "ok":
+            each.type, each.error = ("info" if each.writes else "fail"), UNSEEN
+    return [each for each in performed if each.called < time]
+
+
+def _seen(connections: _Connections, collected: Collected) -> TrafficSeen:
+    writers: set[int] = set()
+    written: set[int] = set()
+    unknown: dict[str, set[int]] = {}
+    sampler = connections.sampler
+    verified = None if sampler is None else sampler.verified()
+    for each in collected.operations:
+        if each.type != "ok" or not each.writes:
+            continue
+        writers.add(each.connection)
+        if sampler is not None and each.at in sampler.sampled:
+            continue
+        written.update(each.keys)
+        if each.f == "other":
+            unknown.setdefault(str(each.words[0]).upper(), set()).update(each.keys)
+    return TrafficSeen(
+        connections=len(connections.opened),
+        whole=connections.until is None,
+        commands=connections.commands,
+        idle=len(connections.opened) - len(writers),
+        asked=dict(collected.asked.most_common()),
+        written=len(written - collected.anys()) + (verified.keys if verified else 0),
+        verified=verified,
+        unknown={name: len(unknown[name]) for name in sorted(unknown)[:NAMED]},
+        scripts=dict(collected.scripts.texts),
+        lost={why[:LONG]: count for why, count in connections.lost.most_common(NAMED)},
+    )

@@ -1,0 +1,577 @@
+"""What connections did, collected as operations whose groups of keys are not known yet."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from itertools import chain, count, pairwise
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import redis.exceptions as rx
+from msgspec.structs import replace
+
+from harness.history.operations import NO_REPLY, OpType
+from harness.history.script_events import (
+    AMBIGUOUS_ERROR,
+    CALLING,
+    LIBRARIES_DATABASE,
+    LIBRARIES_KEY,
+    may_raise,
+)
+from harness.redis.application.recording import libraries
+from harness.redis.application.recording.conversations import Exchange, Trace
+from harness.redis.application.recording.keys import Keys
+from harness.redis.application.recording.listings import LISTING, SCAN, Iterations
+from harness.redis.application.recording.replies import Replies
+from harness.redis.application.recording.resp import Words, error_of, reply_of, shaped
+from harness.redis.application.recording.scripts import (
+    BY_TEXT,
+    FLUSHALL,
+    FUNCTION_CALLS,
+    SCRIPTS,
+    Scripts,
+)
+from harness.redis.application.recording.server import Server
+from harness.redis.application.recording.sessions import Sent, Session, Watch
+from harness.redis.application.recording.shapes import misshapen
+from harness.redis.application.recording.values import LONG, Long, commands_in, with_long, word_of
+from harness.redis.client import DEFINITE_CODES, Form, outcome_of
+
+# Errors that are results: the server has executed the command, and the model knows them.
+_RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
+# Any other code may be one that a script has made up.
+_REFUSALS: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
+# Texts of errors with which a server refuses to execute a command that the model may know.
+_NOT_DONE: Final = ("ERR unknown command", "ERR Can't execute")
+# Errors with which a server rejects the arguments of a command before it changes anything.
+_BAD_ARGUMENTS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
+FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
+SWEEPING: Final = FLUSHES | {b"SWAPDB"}  # concern all keys, as DEBUG POPULATE does
+ANYWHERE: Final = SCRIPTS | {b"PFCOUNT"}  # may write, but replicas execute them, too
+# Stands for the keys of scripts that declare none: all of their database.
+ANY: Final = b"(any key)"
+NO_KEY: Final = b"(no key)"  # the group of traced scripts that used none
+DATABASES: Final = 16  # by default
+_WRITING_CALLS: Final = frozenset(name for name in CALLING if not name.endswith("_RO"))
+KEY_MAX: Final = 1024  # bytes of a word that may be a key
+# Commands that name no keys, of which models of data may know nothing.
+KEYLESS: Final = frozenset(
+    b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
+    b"FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
+    b"PFSELFTEST PING PSUBSCRIBE PSYNC PUBLISH PUBSUB PUNSUBSCRIBE QUIT RANDOMKEY READONLY "
+    b"READWRITE REPLCONF REPLICAOF ROLE SAVE SCAN SCRIPT SELECT SENTINEL SHUTDOWN SLAVEOF SLOWLOG "
+    b"SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC TIME UNSUBSCRIBE UNWATCH WAIT WAITAOF".split()
+)
+
+
+class Performed(msgspec.Struct, gc=False):
+    """An operation. `called`, `returned`: in the recorder's time; the latter is that of the end of
+    the connection if no reply came. `at`: orders those that were called at one time. `reply`: in
+    the form of histories. `keys`: their numbers. `by_replica`: a replica has answered, or may have,
+    until `roles` knows it. `needs_primary`: a replica would have refused it. `heard`: the
+    application got the whole reply."""
+
+    f: str
+    words: tuple[Any, ...]
+    keys: tuple[int, ...]
+    writes: bool
+    called: int
+    returned: int
+    connection: int
+    node: str
+    at: int = 0
+    type: OpType = "ok"
+    reply: Any = None
+    error: str | None = None
+    by_replica: bool = False
+    needs_primary: bool = False
+    heard: bool = True
+
+
+class Sweep(msgspec.Struct):
+    """A command that concerns all keys of some databases; None: of all."""
+
+    done: Performed
+    databases: frozenset[int] | None
+
+
+class Use(NamedTuple):
+    """How a command uses keys. `f`: the kind of operation that it is alone. `writes`: it may write;
+    `needs_primary`: a replica refuses it. `trace`: what a script executed, if the model can execute
+    that too."""
+
+    f: str
+    keys: tuple[int, ...]
+    writes: bool
+    needs_primary: bool = False
+    trace: Trace | None = None
+
+
+class Queued(NamedTuple):
+    """A command of a transaction that names keys. `place`: the index of its reply."""
+
+    place: int
+    sent: Sent
+    use: Use
+
+
+class Collected:
+    """Collects what all connections did.
+
+    `operations`: in the order in which they ended; `sweeps`: those on whole databases. `asked`: how
+    often each command came that names no keys.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self.keys = Keys()
+        self.scripts = Scripts()
+        self.operations: list[Performed] = []
+        self.sweeps: list[Sweep] = []
+        self.asked: Counter[str] = Counter()
+        self.iterations = Iterations()
+        self._server = server
+        self._replies = Replies(server)
+        self._watches = count(1)
+        self._swept = count(1)
+        # Of unknown commands, the words that may be keys.
+        self._odd: list[tuple[Performed, set[tuple[int, bytes]]]] = []
+
+    # --- the commands of a session
+
+    def command(self, session: Session, exchange: Exchange, /) -> None:
+        sent = Sent(session.database, exchange.words, exchange.at)
+        use = self._use(exchange.name, sent, exchange.traces[0] if exchange.traces else None)
+        if use is None:
+            if not self._lists(session, exchange, sent):
+                self._keyless(session, exchange, sent)
+            return
+        here = use if use.f != "other" else use._replace(keys=self._in(sent.database, use.keys))
+        made = _performed(here, self._words(sent, use, session, exchange), session, exchange)
+        self._finish(made, exchange, "script" if exchange.name in SCRIPTS else "command")
+        if use.f == "other":
+            self._note_odd(made, [sent])
+            for key in use.keys if here.keys != use.keys else ():
+                if key not in here.keys:
+                    self.operations.append(replace(made, keys=(key,)))
+        if use.trace or exchange.name in (b"MOVE", b"COPY"):
+            self._note_elsewhere(use.trace or [sent.words], made)
+
+    def watch(self, session: Session, exchange: Exchange, /) -> Watch:
+        number, names = str(next(self._watches)), exchange.words[1:]
+        use = Use("read", self._numbers(session.database, names), False)
+        words = ("WATCH", number, *map(word_of, names))
+        self._finish(made := _performed(use, words, session, exchange), exchange, "command")
+        return Watch(number, made.keys)
+
+    def transaction(
+        self, session: Session, exchange: Exchange, commands: Sequence[Sent],
+        watches: Sequence[Watch], /,
+    ) -> None:  # fmt: skip
+        """Add a transaction. Each database is checked separately, so it becomes several operations
+        if it changes the database or has a command on whole databases."""
+        parts: list[list[Queued]] = [[]]
+        traces = iter(exchange.traces or ())
+        for place, sent in enumerate(commands):
+            name = sent.words[0].upper()
+            use = self._use(name, sent, next(traces, None) if name in SCRIPTS else None)
+            if use is None:
+                if self._keyless(session, exchange, sent, place):
+                    parts.append([])
+                continue
+            if parts[-1] and parts[-1][-1].sent.database != sent.database:
+                parts.append([])
+            parts[-1].append(Queued(place, sent, use))
+        for number, part in enumerate(parts):
+            if part:
+                at = exchange.at if len(parts) == 1 else part[0].sent.at
+                self._part(session, exchange, part, () if number else watches, at)
+
+    def _part(
+        self, session: Session, exchange: Exchange, part: Sequence[Queued],
+        watches: Sequence[Watch], at: int,
+    ) -> None:  # fmt: skip
+        """Add consecutive commands of a transaction that were sent to one database."""
+        uses, database = [each.use for each in part], part[0].sent.database
+        watches = [watch for watch in watches if self._in(database, watch.keys)]
+        named = [*(watch.keys for watch in watches), *(use.keys for use in uses)]
+        by_database: dict[int, list[int]] = {}
+        for key in dict.fromkeys(chain.from_iterable(named)):
+            by_database.setdefault(self.keys.names[key][0], []).append(key)
+        followed = all(use.f != "other" for use in uses)
+        numbers = tuple(watch.number for watch in watches)
+        texts = [self._words(each.sent, each.use, session, exchange) for each in part]
+        for keys in by_database.values():
+            writes, refused = any(u.writes for u in uses), any(u.needs_primary for u in uses)
+            whole = Use("exec" if followed else "other", tuple(keys), writes, refused)
+            made = _performed(whole, ("EXEC", numbers, tuple(texts)), session, exchange)
+            made.at = at
+            self._finish(made, exchange, "exec", [each.place for each in part])
+            if made.f == "other":
+                self._note_odd(made, [each.sent for each in part])
+        for each in part:
+            self._note_elsewhere(each.use.trace or [each.sent.words], made)
+
+    # --- commands
+
+    def _use(self, name: bytes, sent: Sent, trace: Trace | None) -> Use | None:
+        """Return how a command uses keys, None if it names none."""
+        if name in KEYLESS or name in SWEEPING:
+            return None
+        words = sent.words
+        found = self._server.use_of(words)
+        if found is None:
+            return Use("other", self._numbers(sent.database, _probable_keys(name, words)), True)
+        writes, named = found
+        if trace is not None and (use := self._traced(sent.database, named, trace)) is not None:
+            return use
+        if not named:
+            if name not in SCRIPTS or name.endswith(b"_RO"):
+                return None
+            named = (ANY,)
+        f = "script" if name in SCRIPTS else "write" if writes else "read"
+        writes = writes or (f == "script" and not name.endswith(b"_RO"))
+        refused = writes and name not in ANYWHERE
+        return Use(f, self._numbers(sent.database, named), writes, refused)
+
+    def _traced(self, database: int, declared: Sequence[bytes], trace: Trace) -> Use | None:
+        """Return how a script used keys according to its trace; None if the trace does not name
+        them all."""
+        keys: dict[int, None] = {}
+        selected, writes, f = database, False, "script"
+        for words in trace:
+            name = words[0].upper()
+            if (
+                name == b"SELECT"
+            ):  # a failed one looks the same, so its database must be a usual one
+                if len(words) != 2 or not words[1].isdigit() or int(words[1]) >= DATABASES:
+                    return None
+                selected, f = int(words[1]), "other"
+            elif name not in KEYLESS:
+                use = self._server.use_of(words)
+                if use is None or name in SWEEPING:
+                    return None
+                writes = writes or use[0]
+                keys.update(dict.fromkeys(self._numbers(selected, use[1])))
+        if not self._in(database, tuple(keys)):  # an operation belongs to a group of keys
+            keys.update(dict.fromkeys(self._numbers(database, declared or (NO_KEY,))))
+        return Use(f, tuple(keys), writes, writes, trace)
+
+    def _in(self, database: int, keys: Sequence[int]) -> tuple[int, ...]:
+        return tuple([key for key in keys if self.keys.names[key][0] == database])
+
+    def _numbers(self, database: int, named: Sequence[bytes]) -> tuple[int, ...]:
+        if len(named) == 1:
+            return (self.keys.number(database, named[0]),)
+        return tuple(dict.fromkeys([self.keys.number(database, key) for key in named]))
+
+    def _words(self, sent: Sent, use: Use, session: Session, exchange: Exchange) -> tuple[Any, ...]:
+        """Return the words of a command as histories have them."""
+        words = sent.words
+        name = words[0].upper()
+        if name in FUNCTION_CALLS and len(words) > 1:
+            number = self.scripts.function_call(words[1], _period(session, exchange), use.trace)
+            words = (name, b"%b#%d" % (words[1], number), *words[2:])
+        elif name in SCRIPTS and len(words) > 1:
+            sha = words[1].decode("latin-1").lower().replace("#", "?")
+            if name in BY_TEXT:
+                name, sha = BY_TEXT[name].encode(), self.scripts.learn(words[1])
+            self.scripts.used.add(sha)
+            if use.trace is not None:
+                sha += f"#{self.scripts.script_call(use.trace)}"
+            words = (name, sha.encode(), *words[2:])
+        if max(map(len, words)) <= LONG:
+            return tuple(map(word_of, words))
+        names = {self.keys.names[key][1] for key in use.keys}
+        if name in FUNCTION_CALLS:
+            names.add(words[1])
+        return with_long(words, sent.at, names, self._shown)
+
+    def _shown(self, content: bytes) -> str:
+        """Return what a reply shows of some bytes."""
+        return str(self._server.reply_to("read", ("GET", ""), content))
+
+    def _lists(self, session: Session, exchange: Exchange, sent: Sent) -> bool:
+        """Note a command that tells of the whole server; return whether it is one."""
+        name, words = exchange.name, sent.words
+        if (name not in LISTING and name != SCAN) or exchange.reply is None:
+            return False
+        reply = reply_of(exchange.reply)
+        if type(reply) is dict:
+            return False
+        use = Use("read", (self.keys.number(sent.database, ANY),), False)
+        arguments = word_of(name), *map(word_of, words[1:])
+        made = _performed(use, arguments, session, exchange)
+        if (wrong := misshapen(name, reply, exchange.reply)) is not None:
+            self.operations.append(replace(made, type="fail", error=wrong))
+            return True
+        if name == SCAN:
+            place = session.node, sent.database
+            iteration = self.iterations.take(place, words, reply, exchange.called)
+            if iteration is None:
+                return True
+            made.called, reply = iteration.called, iteration.names
+            made.words = (made.words[0], "0", *made.words[2:])
+        made.reply = self._server.reply_to("read", made.words, reply)
+        self.operations.append(made)
+        return True
+
+    def _keyless(
+        self, session: Session, exchange: Exchange, sent: Sent, place: int | None = None
+    ) -> bool:
+        """Note a command without keys. `place`: in its transaction. Return whether it may have
+        changed whole databases."""
+        words = sent.words
+        name = words[0].upper()
+        if name not in SWEEPING and list(map(bytes.upper, words[:2])) != [b"DEBUG", b"POPULATE"]:
+            self.asked[name.decode("latin-1")] += 1
+            if name == b"SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
+                self.scripts.learn(words[2])
+            elif name == b"FUNCTION" and len(words) > 1:
+                self._function(session, exchange, words, place)
+            return False
+        if not _may_have_happened(exchange.reply, place):
+            return False
+        databases = None if name == b"FLUSHALL" else frozenset({sent.database})
+        swapped = [int(word) for word in words[1:] if word.isdigit()] if name == b"SWAPDB" else []
+        if name == b"SWAPDB":
+            databases = frozenset(swapped)
+            if len(swapped) == 2 and len(databases) == 1:
+                return False
+        use = Use("write" if name in FLUSHES else "other", (), True, True)
+        # The number tells it apart, as each group of keys gets one.
+        numbered = word_of(name), f"#{next(self._swept)}", *map(str, swapped)
+        made = _performed(use, numbered, session, exchange)
+        made.at = sent.at
+        self.sweeps.append(Sweep(made, databases))
+        made.type, made.error, _ = _outcome(exchange, "command", writes=True)
+        made.reply = "OK"
+        return made.type != "fail"
+
+    def _function(
+        self, session: Session, exchange: Exchange, words: Words, place: int | None
+    ) -> None:
+        """Note a command FUNCTION that changes or lists the libraries."""
+        action = words[1].upper()
+        if action in libraries.CHANGING and _may_have_happened(exchange.reply, place):
+            change = libraries.change_of(words)
+            use = Use("other" if change is None else "write", self._libraries(), True, True)
+            made = _performed(use, change or ("FUNCTION", word_of(action)), session, exchange)
+            made.type, made.reply = ("ok", "OK") if exchange.reply else ("info", None)
+            made.error = None if exchange.reply else NO_REPLY
+            self.operations.append(made)
+            period = _period(session, exchange)
+            if action == b"LOAD":
+                sha, functions = self.scripts.learn(words[-1]), self._server.functions_in(words[-1])
+                self.scripts.loads.append(libraries.Load(period, sha, functions))
+            elif action == b"RESTORE":
+                self.scripts.loads.append(libraries.Load(period, None, None))
+        elif tuple(map(bytes.upper, words)) == libraries.LISTING and place is None:
+            reply = libraries.listed(exchange.reply and reply_of(exchange.reply))
+            if reply is not None:
+                use = Use("read", self._libraries(), False)
+                made = _performed(use, tuple(map(word_of, libraries.LISTING)), session, exchange)
+                self.operations.append(replace(made, reply=reply))
+
+    def _libraries(self) -> tuple[int, ...]:
+        return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
+
+    def _note_elsewhere(self, commands: Sequence[Words], here: Performed) -> None:
+        """Note that the commands of an operation may have changed keys of other databases, too."""
+        for words in commands if here.type != "fail" else ():
+            if (target := _target(words)) is not None:
+                keys = (self.keys.number(*target),)
+                self.operations.append(replace(here, f="other", keys=keys, reply=None))
+
+    # --- outcomes
+
+    def _finish(
+        self, made: Performed, exchange: Exchange, form: Form, kept: Sequence[int] = ()
+    ) -> None:
+        """Add an operation with its outcome. `kept`: which replies of a transaction count."""
+        self.operations.append(made)
+        made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
+        if form == "script" and made.writes and not done and exchange.reply is not None:
+            done = self._settle_script_error(made, exchange, error_of(exchange.reply) or "")
+        if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
+            made.writes = made.writes and made.type == "info"  # a command that fails has no effect
+            if made.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
+                made.type, made.error = "fail", error_of(exchange.reply)
+        if not done or exchange.reply is None or made.f == "other":
+            return
+        if form != "exec":
+            made.reply = self._replies.of(made.f, made.words, exchange.name, exchange.reply)
+            return
+        reply = reply_of(exchange.reply)
+        if (wrong := misshapen(exchange.name, reply, exchange.reply)) is not None:
+            made.type, made.error = "info" if made.writes else "fail", wrong
+            return
+        if reply is not None and len(reply) <= kept[-1]:
+            made.f = "other"  # nobody knows which command has which reply
+            return
+        if reply is not None:
+            texts = made.words[2]
+            reply = [
+                shaped(text[0].upper().encode(), reply[i])
+                for i, text in zip(kept, texts, strict=True)
+            ]
+        made.reply = self._server.reply_to(made.f, made.words, reply)
+
+    def _settle_script_error(self, made: Performed, exchange: Exchange, error: str) -> bool:
+        """Set the outcome of a script that may write and whose error looks like a refusal. Return
+        whether the error is the script's result.
+
+        A script can return any error, such as BUSY, after it has written. The error is its own if
+        its trace has a write and its source or arguments contain the error's code.
+        """
+        is_unknown_command = error.startswith(_NOT_DONE)
+        start = b" ".join(error.encode().split()[: 2 if is_unknown_command else 1])
+        is_own = may_raise(start, self.scripts.sources(exchange.words), exchange.words[3:])
+        if is_own and exchange.traces:
+            made.type, made.error = "ok", None
+        elif is_own or exchange.traces:
+            made.type, made.error = "info", f"{AMBIGUOUS_ERROR}: {error[:100]}"
+        return made.type == "ok"
+
+    # --- what is clear only at the end
+
+    def _note_odd(self, made: Performed, commands: Sequence[Sent]) -> None:
+        words = {(each.database, w) for each in commands for w in each.words if len(w) <= KEY_MAX}
+        self._odd.append((made, words))
+
+    def clear_up(self) -> None:
+        """Find the keys that unknown commands name, which are words that other commands have used
+        as keys, and the scripts that can't be followed."""
+        for made, words in self._odd:
+            found = {self.keys.known(*each) for each in words} - {None, *made.keys}
+            named = [*made.keys, *sorted(key for key in found if key is not None)]
+            database = self.keys.names[named[0]][0] if named else 0
+            made.keys = tuple(key for key in named if self.keys.names[key][0] == database)
+        self._odd.clear()
+        self.scripts.find_libraries()
+        anys = {number for number, (_, name) in enumerate(self.keys.names) if name == ANY}
+        databases = frozenset(database for database, _ in self.keys.names) - {LIBRARIES_DATABASE}
+        for sweep in self.sweeps:
+            sweep.databases = databases if sweep.databases is None else sweep.databases
+        for made in self.operations:
+            left = self._left(made) if made.f not in ("read", "write") else set()
+            if not left <= {FLUSHALL}:
+                made.f = "other"
+            if made.f == "other" and (left - {None} or not anys.isdisjoint(made.keys)):
+                self.sweeps.append(Sweep(made, databases))
+            elif None in left:
+                self.sweeps.append(Sweep(made, frozenset({self.keys.names[made.keys[0]][0]})))
+            elif left == {FLUSHALL}:  # in its own database, the script is followed
+                others = databases - {self.keys.names[made.keys[0]][0]}
+                self.sweeps.append(Sweep(replace(made, f="other"), others))
+
+    def _untraced(self, made: Performed) -> list[Sequence[Any]]:
+        """Return the calls in an operation that may have written and have no trace."""
+        return [
+            command
+            for command in commands_in(made.words)
+            if command[0] in _WRITING_CALLS
+            and len(command) > 1
+            and not self.scripts.is_traced(command)
+        ]
+
+    def _left(self, made: Performed) -> set[str | None]:
+        """Return by which commands the scripts of an operation may use other databases, with None
+        if nobody saw the text of one."""
+        found: set[str | None] = set()
+        for command in self._untraced(made):
+            leaves = self.scripts.leaves(command)
+            found |= {None} if leaves is None else leaves
+        return found
+
+    def needs_primary(self, made: Performed) -> bool:
+        """Return whether a replica would have refused an operation for a script in it, whatever its
+        data."""
+        return made.needs_primary or any(
+            command[0] == "EVALSHA"
+            and (text := self.scripts.text(command[1])) is not None
+            and self._server.begins_with_write(
+                text, [word.shown if type(word) is Long else word for word in command]
+            )
+            for command in commands_in(made.words)
+        )
+
+    def scripted(self) -> list[int]:
+        """Return the databases that may have keys which no operation on them names, because of
+        scripts without a trace or SWAPDB."""
+        found = {
+            self.keys.names[made.keys[0]][0]
+            for made in self.operations
+            if made.writes and self._untraced(made)
+        }
+        swaps = (sweep for sweep in self.sweeps if sweep.done.words[0] == "SWAPDB")
+        return sorted(found.union(*(sweep.databases or () for sweep in swaps)))
+
+    def anys(self) -> set[int]:
+        """Return the numbers that stand for no single key: for all keys of a database, or for the
+        libraries."""
+        return {
+            number
+            for number, (database, name) in enumerate(self.keys.names)
+            if name == ANY or database == LIBRARIES_DATABASE
+        }
+
+
+def _period(session: Session, exchange: Exchange) -> libraries.Period:
+    returned = math.inf if exchange.reply is None else exchange.returned
+    return libraries.Period(session.node, exchange.called, returned)
+
+
+def _probable_keys(name: bytes, words: Words) -> Words:
+    """Return the keys that a command names which the model lacks: mostly the first argument."""
+    if name == b"FCALL":
+        count = int(words[2]) if len(words) > 2 and words[2].isdigit() else 0
+        return words[3 : 3 + count] or (ANY,)
+    return words[1:2] if name != b"MIGRATE" else ()
+
+
+def _target(words: Words) -> tuple[int, bytes] | None:
+    """Return the database and the key to which a command moves or copies, if it names one."""
+    name = words[0].upper()
+    if name == b"MOVE" and len(words) == 3 and words[2].isdigit():
+        return int(words[2]), words[1]
+    for option, number in reversed([*pairwise(words[3:])]) if name == b"COPY" else ():
+        if option.upper() == b"DB" and number.isdigit():
+            return int(number), words[2]
+    return None
+
+
+def _performed(use: Use, words: tuple[Any, ...], session: Session, exchange: Exchange) -> Performed:
+    return Performed(
+        use.f, words, use.keys, use.writes, exchange.called, exchange.returned, session.number,
+        session.node, exchange.at, by_replica=session.readonly and not use.needs_primary,
+        needs_primary=use.needs_primary,
+    )  # fmt: skip
+
+
+def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
+    """Return whether a command may have had an effect. `place`: in the transaction that got the
+    reply, which is nil if it was aborted."""
+    if reply is None:
+        return True
+    result = reply_of(reply)
+    if place is not None and type(result) is list:
+        result = result[place] if place < len(result) else b""
+    return result is not None and type(result) is not dict
+
+
+def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, str | None, bool]:
+    """Return the type of a completion, its error, and whether the reply is a result."""
+    if exchange.reply is None:
+        return ("info" if writes else "fail"), NO_REPLY, False
+    error = error_of(exchange.reply)
+    if error is None:
+        return "ok", None, True
+    code = error.partition(" ")[0]
+    if error.startswith(_NOT_DONE):
+        return "fail", error[:100], False
+    if code in _RESULTS if form == "command" else form == "script" and code not in _REFUSALS:
+        return "ok", None, True
+    type, text = outcome_of(rx.ResponseError(error), read=not writes, form=form)
+    return type, text, False

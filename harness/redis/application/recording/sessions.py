@@ -1,0 +1,151 @@
+"""The state of a connection: what earlier commands decide of later ones.
+
+`Session` follows the exchanges of one connection in their order. Databases, transactions and
+watched keys end here: what it hands on are single commands and whole transactions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from harness.redis.application.recording.conversations import Exchange
+from harness.redis.application.recording.resp import Words, reply_of
+
+
+class Sent(NamedTuple):
+    """A command in a database. `at`: where its frame begins."""
+
+    database: int
+    words: Words
+    at: int
+
+
+class Watch(NamedTuple):
+    """A command WATCH: its number, and those of its keys."""
+
+    number: str
+    keys: Sequence[int]
+
+
+class Listener(Protocol):
+    """Hears of what a connection did. `session`: of the connection."""
+
+    def command(self, session: Session, exchange: Exchange, /) -> None: ...
+
+    def watch(self, session: Session, exchange: Exchange, /) -> Watch: ...
+
+    def transaction(
+        self,
+        session: Session,
+        exchange: Exchange,
+        commands: Sequence[Sent],
+        watches: Sequence[Watch],
+        /,
+    ) -> None:
+        """Hear of EXEC. `watches`: those since the last transaction."""
+        ...  # fmt: skip
+
+
+class Session:
+    """`node`: the process at the other end. `number`: of the connection. `database`: the one that
+    is selected. `readonly`: a replica may answer."""
+
+    def __init__(self, number: int, node: str, listener: Listener) -> None:
+        self.number = number
+        self.node = node
+        self.database = 0
+        self.readonly = False
+        self._watches: list[Watch] = []
+        self._queue: list[Sent] | None = None  # in a transaction
+        self._queued_change = False  # the transaction has a command that changes this state
+        self._listener = listener
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._queue is not None
+
+    def take(self, exchange: Exchange) -> None:
+        """Follow an exchange. One without a reply is taken as executed, so that what came after it
+        is understood."""
+        if self._queue is None and exchange.name not in _STATEFUL:
+            self._listener.command(self, exchange)
+            return
+        name, reply = exchange.name, exchange.reply
+        failed = reply is not None and reply[0] in b"-!"
+        if self._queue is not None and name not in _AT_ONCE:
+            if not failed:
+                self._queue.append(Sent(self.database, exchange.words, exchange.at))
+                self._queued_change = self._queued_change or name in _CHANGES
+            return
+        change = _CHANGES.get(name)
+        if name == b"EXEC":
+            self._exec(exchange)
+        elif name == b"WATCH" and not failed:
+            self._watches.append(self._listener.watch(self, exchange))
+        elif change is None:
+            self._listener.command(self, exchange)
+        elif not failed and (reply is not None or _is_well_formed(exchange)):
+            change(self, exchange.words)
+
+    def _exec(self, exchange: Exchange) -> None:
+        queue, watches = self._queue, self._watches
+        self._discard(exchange.words)
+        if queue is None:
+            return
+        if self._queued_change:
+            queue = self._apply_queued(queue, exchange.reply)
+        self._listener.transaction(self, exchange, queue, watches)
+
+    def _apply_queued(self, queue: Sequence[Sent], reply: bytes | None) -> list[Sent]:
+        """Apply the state changes that succeeded in a transaction, and return its commands, each in
+        the database in which it ran."""
+        results = [b"OK"] * len(queue) if reply is None else reply_of(reply)
+        if type(results) is not list:  # aborted
+            return list(queue)
+        commands = []
+        for index, sent in enumerate(queue):
+            commands.append(sent._replace(database=self.database))
+            change = _CHANGES.get(sent.words[0].upper())
+            if change is not None and results[index : index + 1] == [b"OK"]:
+                change(self, sent.words)
+        return commands
+
+    def _multi(self, words: Words) -> None:
+        self._queue, self._queued_change = [], False
+
+    def _discard(self, words: Words) -> None:
+        self._queue = None
+        self._unwatch(words)
+
+    def _unwatch(self, words: Words) -> None:
+        self._watches = []
+
+    def _select(self, words: Words) -> None:
+        if len(words) == 2 and words[1].isdigit():
+            self.database = int(words[1])
+
+    def _readonly(self, words: Words) -> None:
+        self.readonly = words[0].upper() == b"READONLY"
+
+    def _reset(self, words: Words) -> None:
+        self._discard(words)
+        self.database, self.readonly = 0, False
+
+
+def _is_well_formed(change: Exchange) -> bool:
+    return len(change.words) == (2 if change.name == b"SELECT" else 1)
+
+
+# Commands that are executed at once in a transaction, not queued.
+_AT_ONCE: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
+_CHANGES: Final[dict[bytes, Callable[[Session, Words], None]]] = {
+    b"MULTI": Session._multi,
+    b"DISCARD": Session._discard,
+    b"UNWATCH": Session._unwatch,
+    b"SELECT": Session._select,
+    b"READONLY": Session._readonly,
+    b"READWRITE": Session._readonly,
+    b"RESET": Session._reset,
+}
+_STATEFUL: Final = frozenset({*_CHANGES, b"EXEC", b"WATCH"})

@@ -1,0 +1,103 @@
+"""What servers that ran already have beside what an application says: old keys, and other users."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+import redis.exceptions as rx
+
+from harness.environments.naming import REDIRECTIONS
+from harness.environments.protocol import CanStart, ServesApplications
+from harness.history.application_events import OthersSeen
+from harness.history.events import Doubt
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.operations import Recording
+from harness.redis.application.running.variables import credentials_of
+from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
+from harness.redis.probes.bypass import Others
+from harness.redis.probes.existing_keys import Existing, add_existing
+from harness.running.assembly import TRAFFIC
+from harness.running.context import RunContext
+
+ASK_S: Final = 2.0  # the longest that a server may take to answer
+
+
+class Beside:
+    """`others`: is watching them. `existing`: the keys that there were, None if nobody knows."""
+
+    def __init__(self, run: RunContext, others: Others, existing: Existing | None) -> None:
+        self._run, self._others, self._existing = run, others, existing
+
+    @property
+    def began_empty(self) -> bool:
+        """Whether there were certainly no keys."""
+        return self._existing is not None and not any(self._existing.values())
+
+    def before(self, recording: Recording) -> dict[str, list[str]] | None:
+        """Return by database the keys that were used and existed before; None if nobody knows."""
+        if self._existing is None:
+            return None
+        if self.began_empty:
+            return {}
+        if recording.keys is None:
+            return None
+        found: dict[str, list[str]] = {}
+        for database, key in recording.keys:
+            name = key.decode("latin-1")
+            if name in self._existing.get(database, ()):
+                found.setdefault(str(database), []).append(name)
+        return found
+
+    async def others(self, recording: Recording, *, whole: bool) -> OthersSeen:
+        """Return what others did. `whole`: all that the application said was recorded."""
+        if not whole:
+            return OthersSeen(untold="some of the application's traffic was not recorded")
+        own = Counter({(node, b"DEL"): count for node, count in self._run.tried.items()})
+        seen = await self._others.seen(
+            recording.executed + own, recording.unanswered, recording.seen.scripts.values()
+        )
+        if seen.written and (address := self._foreign_redirection()) is not None:
+            what = (
+                f"a server redirected the application to {address}, which bypasses the recorder, "
+                f"and unrecorded writes reached {', '.join(seen.written)}; they were not checked"
+            )
+            self._run.note(Doubt(what=what))
+        return seen
+
+    def _foreign_redirection(self) -> str | None:
+        """Return the first address in a redirection that the proxy has not rewritten."""
+        env = self._run.env
+        assert isinstance(env, ServesApplications)
+        public = {"{}:{}".format(*env.public_address(node)) for node in env.nodes}
+        for frame in frames.read(self._run.folder.path / TRAFFIC):
+            if frame.kind == frames.REPLY and frame.data.startswith(REDIRECTIONS):
+                address = frame.data.split()[-1].decode(errors="replace")
+                if address not in public:
+                    return address
+        return None
+
+
+async def beside(run: RunContext, env: ServesApplications) -> Beside | None:
+    """Look at what there is before the application runs; None if the run has started the servers,
+    which are empty, and which nobody else knows."""
+    if isinstance(env, CanStart):
+        return None
+
+    def open_to(node: str) -> RedisConnection:
+        return RedisConnection(env.control_address(node), credentials_of(run.target), ASK_S)
+
+    others = Others(env.nodes, open_to, env.origins)
+    await run.undo.enter_async_context(others.watched())
+    existing: Existing | None = {}
+    for primary in run.target.topology().primaries:
+        connection = open_to(primary)
+        try:
+            await connection.open()
+            if existing is not None and not await add_existing(connection, existing):
+                existing = None
+        except (ConnectFailed, rx.RedisError, OSError, WrongReply):
+            existing = None
+        finally:
+            await connection.close()
+    return Beside(run, others, existing)

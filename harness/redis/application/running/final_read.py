@@ -1,0 +1,111 @@
+"""Sends the final read of each key to the primary of its shard, and retries failed reads."""
+
+from __future__ import annotations
+
+import itertools
+import socket
+import time
+from collections.abc import Generator, Iterator, Sequence
+from typing import Final
+
+from harness.environments.protocol import CanStart
+from harness.errors import EnvironmentFailed
+from harness.history.events import Doubt, FinalBegan
+from harness.host import Address
+from harness.inputs.addresses import is_socket
+from harness.redis.application.recording.final_read import (
+    FUNCTIONS,
+    Key,
+    packed,
+    read_all,
+    reply_from,
+)
+from harness.redis.application.recording.frames import Batch
+from harness.redis.application.recording.performed import ANY
+from harness.redis.application.running.variables import credentials_of
+from harness.redis.client import Credentials
+from harness.running.context import RunContext
+
+TIMEOUT_S: Final = 10.0
+TRIES: Final = 4  # for keys that can't be read yet, as while a server loads its data
+RETRY_DELAY_S: Final = 1.0
+
+
+def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> Iterator[Batch]:
+    """Read the written keys and yield the frames. `number`: that of the first connection. A key
+    that cannot be read may be lost, so it makes the run unknown."""
+    run.note(FinalBegan())
+    numbers = itertools.count(number)
+    unread = dict.fromkeys(written, "")
+    for attempt in range(TRIES):
+        if attempt and unread:
+            time.sleep(RETRY_DELAY_S)
+        unread = yield from _read(run, list(unread), numbers)
+    if unread:
+        many = f"{len(unread)} of the {len(written)} keys that the application wrote"
+        run.note(
+            Doubt(
+                what=f"{many} could not be read at the end of the run: "
+                f"{next(iter(unread.values()))}"
+            )
+        )
+
+
+def _read(
+    run: RunContext, wanted: Sequence[Key], numbers: Iterator[int]
+) -> Generator[Batch, None, dict[Key, str]]:
+    """Read keys once and yield the frames; return the unread keys, each with the reason."""
+    credentials = credentials_of(run.target)
+    by_node, unread = _by_node(run, wanted)
+    for node, keys in by_node.items():
+        try:
+            with connected(run.env.control_address(node), credentials) as server:
+                refused = yield from read_all(server, node, keys, next(numbers))
+                unread.update({key: f"{node} replied {why}" for key, why in refused.items()})
+        except (OSError, EnvironmentFailed) as e:
+            unread.update({(db, key): f"{node}: {e}" for db, its in keys.items() for key in its})
+    return unread
+
+
+def _by_node(
+    run: RunContext, wanted: Sequence[Key]
+) -> tuple[dict[str, dict[int, list[bytes]]], dict[Key, str]]:
+    """Return the keys by the primary that has them, and by their database; and those that no
+    primary has."""
+    found: dict[str, dict[int, list[bytes]]] = {}
+    without: dict[Key, str] = {}
+    topology = run.target.topology()
+    for database, key in wanted:
+        if key == ANY and not isinstance(run.env, CanStart):
+            continue  # an existing server may have millions of unrelated keys
+        if key in (ANY, FUNCTIONS):
+            for node in topology.primaries:
+                found.setdefault(node, {}).setdefault(database, []).append(key)
+            continue
+        shard = topology.of_keys([key.decode("latin-1")])
+        if shard is None or shard.primary is None:
+            without[database, key] = "no node reports that it is the primary for these keys"
+        else:
+            found.setdefault(shard.primary, {}).setdefault(database, []).append(key)
+    return found, without
+
+
+def connected(address: Address, credentials: Credentials) -> socket.socket:
+    """Return a connection that has logged in. Raises OSError, `EnvironmentFailed`."""
+    if is_socket(address):
+        server = socket.socket(socket.AF_UNIX)
+        server.settimeout(TIMEOUT_S)
+        server.connect(address[0])
+    else:
+        server = socket.create_connection(address, TIMEOUT_S)
+    if credentials.tls:
+        server = credentials.context().wrap_socket(server, server_hostname=address[0])
+    username, password = credentials.encoded()
+    if username or password:
+        login = [password or b""] if username is None else [username, password or b""]
+        server.sendall(packed([b"AUTH", *login]))
+        with server.makefile("rb") as replies:
+            if (answer := reply_from(replies)) != b"+OK\r\n":
+                server.close()
+                raise EnvironmentFailed(answer.decode(errors="replace").strip())
+    return server

@@ -1,0 +1,129 @@
+"""The phase in which the user's application is the workload.
+
+The application runs, and its commands are recorded, while the planned faults are injected. Faults
+begin after its first write: before that, a test suite is still collecting its tests, and a fault
+would affect nothing. Its duration is unknown, so the plan has faults for the whole time limit, and
+those after the application's end are skipped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from harness.environments.protocol import Heard, ServesApplications
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import Doubt
+from harness.nemesis.schedule import planned
+from harness.redis.application.running.background import inject, report_progress, wait
+from harness.redis.application.running.program import Program
+from harness.redis.application.running.traffic import recorded
+from harness.redis.application.running.variables import variables
+from harness.running.context import RunContext
+
+POLL_S: Final = 0.05  # while waiting for the first write
+
+
+def environment_of(run: RunContext) -> ServesApplications:
+    """Return the environment, which has admitted other programs."""
+    assert isinstance(run.env, ServesApplications), "assemble has seen to it"
+    return run.env
+
+
+async def apply(run: RunContext) -> None:
+    """Run the application while faults happen, and heal these."""
+    assert run.spec.application is not None
+    env = environment_of(run)
+    program = Program(
+        run.spec.application,
+        run.folder.path / "logs" / "application.log",
+        variables(env, run.target, run.spec.application_variables),
+        lambda pid, guard: env.guard_group(pid, guard=guard),
+    )
+    run.begin("apply", "running the application")
+    async with recorded(run, env):
+        use = _ApplicationRun(run, env, program)
+        try:
+            await use.run()
+        finally:
+            run.note(use.ended())
+        if not use.heard.writes:
+            run.note(Doubt(what=unheard(use.heard)))
+
+
+def unheard(heard: Heard) -> str:
+    """Return what it means that no write was heard."""
+    if heard.commands:
+        return f"the application sent {heard.commands} commands, but none of them was a write"
+    return (
+        "the application sent no commands to the database; make sure that it connects to the "
+        "address in the REDIS_URL environment variable"
+    )
+
+
+class _ApplicationRun:
+    """Runs the application, once or repeatedly, and injects the faults."""
+
+    def __init__(self, run: RunContext, env: ServesApplications, program: Program) -> None:
+        self._run, self._env, self._program = run, env, program
+        self._codes: list[int] = []
+        self._said: list[str] = []  # when it failed first, or else when it ended last
+        self._stopped = False
+        self._over = asyncio.Event()
+        self.heard = Heard()
+
+    async def run(self) -> None:
+        """Run the application until it ends, or the time is over; then begin no more faults."""
+        limit_s = self._run.spec.time_limit_s
+        others: list[asyncio.Task[None]] = []
+        try:
+            async with asyncio.timeout(limit_s) as until:
+                others = [
+                    asyncio.create_task(self._inject_faults(until, limit_s)),
+                    asyncio.create_task(report_progress(self._run, self._env, self._over)),
+                ]
+                await self._repeat()
+        except TimeoutError:
+            self._stopped = True
+        except asyncio.CancelledError:
+            self._stopped = True
+            for task in others:
+                task.cancel()
+            raise
+        finally:
+            self._over.set()
+            await asyncio.gather(*others, return_exceptions=True)
+        for task in others:
+            task.result()  # raises what went wrong in it
+        self.heard = await self._env.heard()
+
+    async def _repeat(self) -> None:
+        while True:
+            code = await self._program.run()
+            if not any(self._codes):
+                self._said = self._program.said()
+            self._codes.append(code)
+            said_nothing = not (await self._env.heard()).commands
+            if self._run.spec.repeat_s is None or said_nothing:
+                return
+
+    async def _inject_faults(self, until: asyncio.Timeout, limit_s: float) -> None:
+        """Wait for the first write, from which the time counts, and inject the faults."""
+        while not (self._over.is_set() or (await self._env.heard()).writes):
+            await wait(POLL_S, self._over)
+        if self._over.is_set():
+            return
+        until.reschedule(asyncio.get_running_loop().time() + limit_s)
+        await inject(self._run, planned(self._run.parts.plan.faults), self._over)
+
+    def ended(self) -> ApplicationEnded:
+        """Return how it ended."""
+        failed = [code for code in self._codes if code]
+        return ApplicationEnded(
+            code=next(iter(failed), 0) if self._codes else None,
+            runs=len(self._codes),
+            failed=len(failed),
+            stopped=self._stopped,
+            seconds=round(self._run.now() / 1e9, 1),
+            output=self._said or self._program.said(),
+        )

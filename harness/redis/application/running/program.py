@@ -1,0 +1,143 @@
+"""An application or a driver of the user's, as a process that the harness starts and ends.
+
+It gets a process group of its own, which ends as a whole: a test suite may start workers. No shell
+is in between, so that a word means the same wherever the command is typed. It runs in the user's
+folder with his environment, as he would run it himself, but for addresses of other databases.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from harness.errors import UsageError
+from harness.redis.application.running.variables import users_environment
+from harness.running.hiding import Hider
+
+FLAG: Final = "--application"
+MOMENT_S: Final = 1.0  # between the end of its input and SIGTERM
+GRACE_S: Final = 5.0  # between SIGTERM and SIGKILL
+LINES, LINE, READ = 8, 240, 1 << 16  # of the output that is kept: lines, characters of each; bytes
+_STYLE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+_FILL: Final = re.compile(r"^=+ | =+$|(?<= ) +")  # to the width of a terminal
+_WIDTH: Final = {"COLUMNS": "200"}  # of the terminal that it has not: pytest cuts its last lines
+
+# Has a process group killed when the harness ends, or no longer.
+Guard = Callable[[int, bool], Awaitable[None]]
+
+
+def words_of(command: str, flag: str = FLAG) -> Sequence[str]:
+    """Return the program and its arguments. `flag`: the option that names it. Raises
+    `UsageError`."""
+    try:
+        words = shlex.split(command)
+    except ValueError as e:
+        raise UsageError(f"{flag} {command}: {e}") from e
+    if not words:
+        raise UsageError(f"{flag}: the command is empty")
+    return words
+
+
+def program_of(command: str, flag: str = FLAG) -> str:
+    """Return the path of the program that a command starts. `flag`: see `words_of`. Raises
+    `UsageError`."""
+    name = words_of(command, flag)[0]
+    found = shutil.which(name)
+    if found is None:
+        raise UsageError(
+            f"{flag}: cannot run {name!r}: program not found. For a program in a virtual "
+            "environment, use its full path or activate the environment. For a shell builtin, "
+            "use sh -c '…'"
+        )
+    return found
+
+
+class Program:
+    """A command that can be run again and again. `log`: the file for its output. `variables`: added
+    to the user's environment. `flag`: see `words_of`. `hide`: takes the password of the servers out
+    of what it prints."""
+
+    def __init__(
+        self,
+        command: str,
+        log: Path,
+        variables: Mapping[str, str],
+        guard: Guard,
+        flag: str = FLAG,
+    ) -> None:
+        self._argv = [program_of(command, flag), *words_of(command, flag)[1:]]
+        self._file, self._guard, self._flag = log, guard, flag
+        self._env = {**_WIDTH, **users_environment(), **variables}
+        self.hide = Hider(variables.get("REDIS_PASSWORD"))
+
+    async def run(self) -> int:
+        """Run it to its end; return its exit code. If that is cancelled, it is ended."""
+        async with self.started() as process:
+            return await process.wait()
+
+    @contextlib.asynccontextmanager
+    async def started(self, *, talks: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
+        """Start it, and end it with the block. `talks`: its input and its output are pipes, and
+        only its errors are logged."""
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        pipe, none = subprocess.PIPE, subprocess.DEVNULL
+        async with self.hide.written(self._file) as log:
+            try:
+                process = await asyncio.create_subprocess_exec(
+                    *self._argv, stdin=pipe if talks else none, stdout=pipe if talks else log,
+                    stderr=log, env=self._env, start_new_session=True,
+                )  # fmt: skip
+            except OSError as e:
+                raise UsageError(f"{self._flag}: cannot run {self._argv[0]!r}: {e.strerror}") from e
+            try:
+                await self._guard(process.pid, True)
+                yield process
+            finally:
+                await _end(process)
+                await self._guard(process.pid, False)
+
+    def log(self, line: bytes) -> None:
+        """Add a line to what it printed."""
+        with self._file.open("ab") as log:
+            log.write(self.hide(line))
+
+    def said(self) -> list[str]:
+        """Return the last lines that it printed, without colours."""
+        with contextlib.suppress(OSError), self._file.open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - READ))
+            text = _STYLE.sub("", log.read().decode(errors="replace"))
+            lines = [_FILL.sub("", line.strip()) for line in text.splitlines()]
+            return [line[:LINE] for line in lines if line][-LINES:]
+        return []
+
+
+async def _end(process: asyncio.subprocess.Process) -> None:
+    """End a process that still runs, and in any case what it has started."""
+    if process.stdin is not None:
+        process.stdin.close()
+        await _wait(process, MOMENT_S)
+    if process.returncode is None:
+        _signal(process.pid, signal.SIGTERM)
+        await _wait(process, GRACE_S)
+    _signal(process.pid, signal.SIGKILL)
+    await process.wait()
+
+
+async def _wait(process: asyncio.subprocess.Process, limit_s: float) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(limit_s):
+            await process.wait()
+
+
+def _signal(group: int, number: signal.Signals) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(group, number)

@@ -1,0 +1,221 @@
+"""Records the history while other programs use the database.
+
+Their traffic is stored as frames and converted to operations only after they have ended, so that
+the conversion takes no CPU time from them. The harness's own events are buffered until then, and
+everything is written in time order, even if the run is interrupted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import time
+from collections.abc import AsyncIterator, Iterable, Iterator
+from functools import partial
+from itertools import chain
+from typing import Any, Final
+
+from msgspec import structs
+
+from harness.environments.protocol import ServesApplications
+from harness.environments.shielded import shielded
+from harness.errors import EnvironmentFailed
+from harness.history import events
+from harness.history.events import Doubt
+from harness.history.operations import Op
+from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording.operations import Last, Recording, nothing_last, operations
+from harness.redis.application.running.existing_servers import Beside, beside
+from harness.redis.application.running.final_read import read_final_state
+from harness.redis.application.running.observer import Observer, observing
+from harness.redis.application.running.variables import has_one_address
+from harness.redis.client import RedisConnection, replies
+from harness.running.assembly import TRAFFIC
+from harness.running.context import RunContext
+from harness.running.healing import heal
+from harness.running.record import begin_time
+from harness.running.resolving import model_of_commands
+from harness.spec import Spec
+
+POLL_S: Final = 0.05  # between two polls of the primaries
+CLOCK_SAMPLES: Final = 5  # TIME commands; the fastest reply has the smallest error
+SETTLE_S: Final = 1.2  # until reads at a new primary certainly count as such, see `recording.roles`
+MIN_STREAMED_COMMANDS: Final = 20_000  # a smaller recording is kept whole
+GC_THRESHOLD: Final = 100_000  # allocations between garbage collections while a recording is read
+
+
+@contextlib.asynccontextmanager
+async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[None]:
+    """Let other programs use the database in this block, then heal it. The history's time begins,
+    and has what they said at the end, however that comes."""
+    run.owns_keys = False
+    begin_time(run)
+    await run.watch_clocks()
+    ahead_ms = await _clock_ahead_ms(run)
+    if ahead_ms is None:  # they have the clock of this machine
+        ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
+    model = model_of_commands(run.target.describe().version)
+    found = await beside(run, env)
+    observer = run.undo.enter_context(observing(run))
+    run.undo.push_async_callback(run.primaries.stop_asking)
+    run.primaries.begin_asking()
+    run.recorder.hold()
+    polling = asyncio.create_task(_poll_primaries(run, env))
+    last: Last = nothing_last
+    try:
+        yield
+        await heal(run)
+        await asyncio.sleep(SETTLE_S)
+        last = partial(read_final_state, run)
+    finally:
+        polling.cancel()
+        try:
+            await shielded(write(run, env, last, ahead_ms, model, found, observer))
+        finally:
+            if not run.spec.keep_values:
+                (run.folder.path / TRAFFIC).unlink(missing_ok=True)
+
+
+async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
+    """Note changes of the primaries, which the recorder otherwise does on each write, and route the
+    application's address to the current primary."""
+    routed_to: str | None = None
+    while True:
+        run.primaries.see()
+        primary = next(iter(run.target.topology().primaries), None)
+        if has_one_address(run.target) and primary not in (None, routed_to):
+            with contextlib.suppress(EnvironmentFailed):
+                await env.follow(primary)
+                routed_to = primary
+        await asyncio.sleep(POLL_S)
+
+
+async def _clock_ahead_ms(run: RunContext) -> float | None:
+    """Return by how much the servers' clock is ahead of this machine's monotonic one; None if they
+    don't tell."""
+    ahead: float | None = None
+
+    async def ask(connection: RedisConnection) -> None:
+        nonlocal ahead
+        answers = []
+        for _ in range(CLOCK_SAMPLES):
+            asked = time.monotonic_ns()
+            reply = await connection.call("TIME")
+            took = time.monotonic_ns() - asked
+            seconds, micros = map(int, replies.array("TIME", reply, length=2))
+            answers.append((took, seconds * 1e3 + micros / 1e3 - (asked + took / 2) / 1e6))
+        _, ahead = min(answers)
+
+    with contextlib.suppress(EnvironmentFailed):
+        await run.ask_primary(run.target.topology().shards[0], ask)
+    return ahead
+
+
+async def write(
+    run: RunContext,
+    env: ServesApplications,
+    last: Last,
+    ahead_ms: float,
+    model: Any,
+    found: Beside | None = None,
+    observer: Observer | None = None,
+) -> None:
+    """Write what was said, and what was recorded meanwhile. `last`: see `operations`. `found`: on
+    servers that ran already."""
+    run.begin("read-traffic", "reading the application's recorded commands")
+    lost: str | None = None
+    commands = 0
+    try:
+        if observer is not None and found is None and _may_sample(run.spec):
+            commands = (await env.heard()).commands
+        await env.end_recording()
+    except EnvironmentFailed as e:
+        lost = f"some of the application's traffic was not recorded: {e}"
+        last = nothing_last  # it would find values that nobody was seen to write
+    if observer is not None:
+        await asyncio.to_thread(observer.stop)
+    ahead_now_ms = await _clock_ahead_ms(run)
+    moved_ms = 0 if ahead_now_ms is None else round(ahead_now_ms - ahead_ms)
+    offset = run.now() - time.monotonic_ns()
+    file = run.folder.path / TRAFFIC
+    check = StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None
+    with _rare_collections():
+        recording = operations(
+            file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
+            primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
+            last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
+            check=check,
+        )  # fmt: skip
+    del check  # frees the model's keyspace
+    for _, key in recording.verified_keys:
+        run.keys.setdefault(key.decode("latin-1"))
+    before = None if found is None else found.before(recording)
+    empty = found is None or found.began_empty
+    seen = structs.replace(recording.seen, empty=empty, before=before)
+    told = events.operations(seen, None, 0, run.now())  # a script in it may be long, too
+    run.recorder.release(chain(_with_keys(run, widened(recording.operations, moved_ms)), told))
+    if found is not None:
+        whole = not (lost or seen.lost or recording.cut)
+        run.note(await found.others(recording, whole=whole))
+    for what in (*([lost] if lost else []), *_omissions(recording)):
+        run.note(Doubt(what=what))
+
+
+@contextlib.contextmanager
+def _rare_collections() -> Iterator[None]:
+    """Collect garbage less often. Reading a recording creates many long-lived objects, and the only
+    reference cycles are those of the model's errors."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+def _may_sample(spec: Spec) -> bool:
+    """Return whether the history may omit verified operations. Bounds on latency and outages, and
+    the comparison with a driver's calls, need every operation."""
+    bounds = spec.max_p99_s, spec.max_unavailable_s, spec.max_recovery_s, spec.driver
+    return not (spec.keep_values or spec.require_ok or any(each is not None for each in bounds))
+
+
+def _omissions(recording: Recording) -> Iterator[str]:
+    """Yield the reasons why part of the recording is not checked."""
+    if recording.cut is not None:
+        yield (
+            f"only the first {recording.seen.commands} commands ({recording.cut / 1e9:.0f} s of "
+            "the run) were checked, because more would need too much memory; run the application "
+            "for a shorter time or with fewer commands"
+        )
+    lost = recording.seen.lost
+    if lost:
+        count, why = sum(lost.values()), next(iter(lost))
+        some = "connections" if count > 1 else "connection"
+        yield (
+            f"the recorded traffic of {count} {some} could not be interpreted, so later commands "
+            f"were not checked: {why}"
+        )
+
+
+def widened(found: Iterable[Op], moved_ms: int) -> Iterator[Op]:
+    """Yield operations with the earliest and the latest time of the servers at which they can have
+    happened. `moved_ms`: by how much their clock was moved meanwhile, or went on while this machine
+    slept: when is not known, and keys expire by it."""
+    for op in found:
+        if moved_ms:
+            group, (words, reply, called, returned) = op.value
+            called += min(moved_ms, 0)
+            if returned is not None:
+                returned += max(moved_ms, 0)
+            op = structs.replace(op, value=[group, [words, reply, called, returned]])
+        yield op
+
+
+def _with_keys(run: RunContext, found: Iterable[Op]) -> Iterator[Op]:
+    """Yield operations, and remember their keys, which the nodes are asked for in the end."""
+    for op in found:
+        if op.type == "invoke":
+            run.keys_of(op)
+        yield op

@@ -1,0 +1,103 @@
+"""Where an application finds the database: environment variables, by the names that people use."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from harness.db import MovesSlots, Target, TargetOptions, WatchedBySentinels
+from harness.environments.protocol import PRIMARY, ServesApplications
+from harness.environments.trust_files import BUNDLE, CA
+from harness.errors import UsageError
+from harness.host import Address
+from harness.redis.client import Credentials
+
+# What leads to a database, or to the faults of one that `harness up` keeps running.
+LEADING: Final = frozenset(
+    {"REDIS_URL", "REDIS_HOST", "REDIS_PORT", "REDIS_USERNAME", "REDIS_PASSWORD",
+     "REDIS_SENTINELS", "REDIS_SENTINEL_MASTER", "REDIS_CLUSTER_NODES", "REDIS_TLS_CA",
+     "HARNESS_URL", "HARNESS_TOKEN"}
+)  # fmt: skip
+TRUSTING: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
+
+
+def users_environment() -> dict[str, str]:
+    """Return the user's environment without what leads to another database, as he has it after
+    `harness up --export`. Certificates that he trusts himself stay."""
+    ca = os.environ.get("REDIS_TLS_CA")
+    bundle = str(Path(ca).parent / BUNDLE) if ca else None
+    return {
+        name: value
+        for name, value in os.environ.items()
+        if name not in LEADING and not (name in TRUSTING and value == bundle)
+    }
+
+
+def variables(
+    env: ServesApplications, target: Target, asked: Mapping[str, str] | None = None
+) -> dict[str, str]:
+    """Return the variables for an application, with their values now. `asked`: more of them, whose
+    values name these in braces, as in `redis://{host}:{port}/1`. Raises `UsageError`."""
+    credentials = credentials_of(target)
+    topology = target.topology()
+    nodes = [node for shard in topology.shards for node in shard.nodes]
+    first = next(iter(topology.primaries), nodes[0])
+    host, port = env.public_address(PRIMARY if has_one_address(target) else first)
+    found = {
+        "REDIS_URL": _url((host, port), credentials, tls=env.trusted is not None),
+        "REDIS_HOST": host, "REDIS_PORT": str(port),
+    }  # fmt: skip
+    if credentials.username:
+        found["REDIS_USERNAME"] = credentials.username
+    if credentials.password:
+        found["REDIS_PASSWORD"] = credentials.password
+    if isinstance(target, WatchedBySentinels):
+        found["REDIS_SENTINELS"] = _listed(env, target.sentinels)
+        found["REDIS_SENTINEL_MASTER"] = target.watched_as
+    elif isinstance(target, MovesSlots):
+        found["REDIS_CLUSTER_NODES"] = _listed(env, nodes)
+    if env.trusted is not None:
+        ca, bundle = str(env.trusted / CA), str(env.trusted / BUNDLE)
+        found |= {"REDIS_TLS_CA": ca, **dict.fromkeys(TRUSTING, bundle)}
+    return found | {name: _filled(name, text, found) for name, text in (asked or {}).items()}
+
+
+def credentials_of(target: Target) -> Credentials:
+    """Return how clients log in to the servers of a target, which may have made a password."""
+    options = getattr(target, "options", None)
+    return options.credentials if isinstance(options, TargetOptions) else Credentials()
+
+
+def has_one_address(target: Target) -> bool:
+    """Return whether applications reach the primary at one address, wherever it is: where nobody
+    tells them who it is."""
+    return not isinstance(target, WatchedBySentinels | MovesSlots)
+
+
+def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:
+    host, port = address
+    login = quote(os.fsencode(credentials.username or ""), safe="")
+    if credentials.password:  # redis-cli takes an empty name for one
+        login = (login or "default") + ":" + quote(os.fsencode(credentials.password), safe="")
+    scheme = "rediss" if tls else "redis"
+    return f"{scheme}://{login}{'@' if login else ''}{host}:{port}"
+
+
+def _listed(env: ServesApplications, processes: Sequence[str]) -> str:
+    return ",".join("{}:{}".format(*env.public_address(process)) for process in processes)
+
+
+def _filled(name: str, text: str, found: Mapping[str, str]) -> str:
+    """Return the value of a variable that the user has asked for. Raises `UsageError`."""
+    known = {each.removeprefix("REDIS_").lower(): value for each, value in found.items()}
+    try:
+        return text.format_map(known)
+    except (KeyError, ValueError, IndexError, AttributeError) as e:
+        has = ", ".join(f"{{{each}}}" for each in known)
+        raise UsageError(
+            f"--application-variable {name}={text}: invalid placeholder; available placeholders: "
+            f"{has}"
+        ) from e

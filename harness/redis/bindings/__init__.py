@@ -1,0 +1,1 @@
+"""The Redis commands for the operations of the workloads in `harness.workloads`."""

@@ -1,0 +1,1 @@
+"""Checkers for histories that contain Redis commands and replies."""

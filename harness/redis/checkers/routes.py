@@ -1,0 +1,52 @@
+"""What nodes tell clients of the cluster, when nothing disturbs it any more."""
+
+from __future__ import annotations
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.events import RoutesSeen
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted, listed
+
+
+class TrueRoutes:
+    """The claim that soon after healing every node that answers names the nodes that serve as the
+    primaries, in all of its answers and redirections. See `harness.redis.probes.routes`."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        seen = recorded.events.of(RoutesSeen)[-1].what
+        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
+        evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
+        if seen.wrong and seen.unsteady:  # what is true for a moment can't be known everywhere
+            why = (
+                f"the primaries were still changing {after}, so the topology that nodes report "
+                "could not be checked: try a longer lease or failover timeout"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if seen.wrong:
+            more = (
+                (f"; and {counted(seen.count - 1, 'more wrong reply', 'more wrong replies')}")
+                if seen.count > 1
+                else ""
+            )
+            why = f"{after}, {seen.wrong[0]}{more}"
+            return Verdict(valid=False, why=why, evidence=evidence)
+        if not seen.nodes:
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "no node replied to topology queries, so it is unknown whether clients are "
+                    "directed to the current primaries"
+                ),
+                evidence=evidence,
+            )
+        if seen.silent:
+            why = (
+                f"{listed(seen.silent)} did not reply to topology queries, so it is unknown "
+                "whether all nodes direct clients to the current primaries"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        why = (
+            f"the topology reported by {listed(seen.nodes)} directs clients to the current "
+            "primaries"
+        )
+        return Verdict(valid=True, why=why, evidence=evidence)

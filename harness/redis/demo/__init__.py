@@ -1,0 +1,63 @@
+"""The demo: a lost read on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
+
+Each is an ordinary run whose workload is a fixed script: `vanilla`, `reference` and `replicas`,
+listed in `sides`. A script acts through `story`, which records a history and a `transcript`.
+`outcome` joins the transcript with the checkers' verdicts, for `terminal`, `page` and `drawing`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from harness.errors import UsageError
+from harness.redis.binaries import find_server
+from harness.redis.demo.outcome import Outcome, panels_of, play
+from harness.redis.demo.page import write_page
+from harness.redis.demo.sides import SIDES, Side
+from harness.redis.demo.terminal import print_run, print_summary
+from harness.redis.demo.transcript import Transcript
+from harness.results import plan_run
+from harness.running.progress import Notify
+from harness.verdicts import FAILED, PASSED
+
+__all__ = ["PAGE", "SIDES", "Side", "run"]
+
+PAGE: Final = "demo.html"
+
+
+def run(
+    results_dir: Path,
+    binary: str | None,
+    progress: Callable[[], contextlib.AbstractContextManager[Notify]] = lambda: (
+        contextlib.nullcontext(lambda text: None)
+    ),
+) -> int:
+    """Run all sides and write the page; return 0 if each had its expected outcome, else 1.
+
+    If no Redis is installed, or a server fails, the other sides still run and the page shows the
+    gap; the error is raised after that. `progress`: opens the progress line of a run.
+    """
+    outcomes = []
+    for side in SIDES:
+        with progress() as say:
+            outcomes.append(_outcome(side, results_dir, binary, say))
+        print_run(outcomes[-1])
+    write_page(results_dir / PAGE, outcomes)
+    print_summary(outcomes, results_dir / PAGE)
+    for outcome in outcomes:
+        if outcome.error is not None:
+            raise outcome.error
+    return PASSED if all(panel.as_expected for panel in panels_of(outcomes)) else FAILED
+
+
+def _outcome(side: Side, results_dir: Path, binary: str | None, say: Notify) -> Outcome:
+    folder = plan_run(results_dir, side.name)
+    if side.target == "redis" and binary is None:  # a wrong --binary ends the demo at once
+        try:
+            find_server("redis")
+        except UsageError as e:
+            return Outcome(side, folder, Transcript(), error=e)
+    return play(side, side.spec(binary), folder, say)

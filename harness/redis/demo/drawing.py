@@ -1,0 +1,175 @@
+"""Draws panels of the demo as SVG: a column for each client, with time running down.
+
+The vertical axis is the order of events, not a clock, so the same replies always give the same
+drawing. Panels that stand side by side have their faults at the same height.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from pathlib import Path
+from typing import Final
+
+from markupsafe import Markup
+
+from harness.redis.demo.outcome import Panel
+from harness.redis.demo.transcript import STALE, Command, Notice
+from harness.report import lettering
+from harness.report.template import part
+
+TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")
+# All in px. Two panels and their margins make the 830 px that GitHub gives a README.
+WIDTH, MARGIN, PADDING = 400, 10, 12
+COLUMN, BETWEEN = 184, 8
+TOP, LINE, REMARK, BLOCKED, GAP, NOTICE = 66, 26, 15, 60, 4, 32
+INSIDE = COLUMN - 16  # the room for text in a box
+MONO = 7.55  # the width of a character of a command
+BOLD = 1.12  # times as wide as regular text
+CONCLUSION_SIZE, CONCLUSION_LINE = 13.5, 19
+
+
+@dataclass
+class Box:
+    """A command, from when it was sent until its reply. `kind`: its CSS classes."""
+
+    command: Command
+    x: int
+    top: int
+    kind: str
+    bottom: int = 0
+
+    @property
+    def before_reply(self) -> str:
+        """The start of the reply's line. A blocked command has its reply on a line of its own."""
+        return "→ " if self.command.blocked else f"{self.command.text} → "
+
+    @property
+    def reply(self) -> str:
+        reply, room = self.command.reply, int(INSIDE / MONO) - len(self.before_reply)
+        return reply if len(reply) <= room else f"{reply[: room - 1]}…"
+
+    @property
+    def remark_fits(self) -> bool:
+        """Whether the remark fits on the line of the reply."""
+        remark = lettering.width(self.command.remark) * (BOLD if "wrong" in self.kind else 1)
+        return not remark or len(f"{self.before_reply}{self.reply} ") * MONO + remark <= INSIDE
+
+    @property
+    def reply_height(self) -> int:
+        return LINE if self.remark_fits else LINE + REMARK
+
+
+@dataclass
+class Layout:
+    """A panel with the positions of its parts. `sections`: the natural height of the commands
+    before, between and after the notices."""
+
+    panel: Panel
+    boxes: list[Box] = field(default_factory=list)
+    notices: list[tuple[int, Notice]] = field(default_factory=list)
+    sections: list[int] = field(default_factory=list)
+    bottom: int = TOP
+
+    def end_section(self, start: int, end: int, heights: Sequence[int]) -> int:
+        """Record the height of a section, and return its end once it is stretched to `heights`."""
+        at = len(self.sections)
+        self.sections.append(end - start)
+        return max(end, start + (heights[at] if at < len(heights) else 0))
+
+    @property
+    def conclusion(self) -> list[str]:
+        room = (WIDTH - 2 * PADDING) * lettering.SIZE / CONCLUSION_SIZE / BOLD
+        lines: list[str] = []
+        for word in self.panel.conclusion.split():
+            if lines and lettering.width(f"{lines[-1]} {word}") <= room:
+                lines[-1] += f" {word}"
+            else:
+                lines.append(lettering.shortened(word, room))
+        return lines
+
+
+def side_by_side(panels: Sequence[Panel]) -> list[Markup]:
+    """Return an SVG element for each panel, for a page that includes `style()`."""
+    layouts, height = _aligned(panels)
+    return [_drawn([each], WIDTH, height) for each in layouts]
+
+
+def picture(panels: Sequence[Panel]) -> str:
+    """Return the panels as one SVG file, with its own colours and background."""
+    layouts, height = _aligned(panels)
+    width = MARGIN + len(panels) * (WIDTH + MARGIN)
+    return f"{_drawn(layouts, width, height, alone=True)}\n"
+
+
+def style() -> Markup:
+    return Markup(Path(__file__).with_name("drawing.css").read_text(encoding="utf-8"))
+
+
+def _drawn(layouts: Sequence[Layout], width: int, height: int, *, alone: bool = False) -> Markup:
+    svg = part(
+        TEMPLATE, layouts=layouts, width=width, height=height, alone=alone,
+        style=style() if alone else "", text_width=lettering.width,
+        WIDTH=WIDTH, MARGIN=MARGIN if alone else 0, PADDING=PADDING, COLUMN=COLUMN,
+        BETWEEN=BETWEEN, CONCLUSION_LINE=CONCLUSION_LINE,
+    )  # fmt: skip
+    return Markup(svg)
+
+
+def _aligned(panels: Sequence[Panel]) -> tuple[list[Layout], int]:
+    """Return layouts whose sections are equally high, and the height of a panel."""
+    natural = [_layout(panel, []).sections for panel in panels]
+    heights = [max(each) for each in zip_longest(*natural, fillvalue=0)]
+    layouts = [_layout(panel, heights) for panel in panels]
+    ends = [each.bottom + len(each.conclusion) * CONCLUSION_LINE for each in layouts]
+    return layouts, max(ends) + 24
+
+
+def _layout(panel: Panel, heights: Sequence[int]) -> Layout:
+    """Place the steps one below the other. `heights`: the least height of each section."""
+    layout, clients = Layout(panel), [*panel.view.clients]
+    in_flight: dict[int, Box] = {}
+    y = start = TOP
+    row: int | None = None  # the top of the previous step, if that ended a blocked command
+    for step, ends in panel.outcome.transcript.steps(clients):
+        if isinstance(step, Notice):
+            y = layout.end_section(start, _below_labels(y, in_flight), heights)
+            layout.notices.append((y, step))
+            y = start = y + NOTICE
+            row = None
+        elif ends:
+            # Clients that are disconnected together notice it in any order: use one row for both.
+            row = _below_labels(y, in_flight) if row is None else row
+            box = in_flight.pop(step.sent)
+            box.bottom = row + box.reply_height
+            y = max(y, box.bottom + GAP)
+        else:
+            x = PADDING + clients.index(step.client) * (COLUMN + BETWEEN)
+            box = Box(step, x, y, _kind(panel, step))
+            box.bottom = y + (LINE if step.blocked else box.reply_height)
+            layout.boxes.append(box)
+            if step.blocked:
+                in_flight[step.sent] = box
+            y, row = box.bottom + GAP, None
+    if in_flight:  # the script ended before their replies
+        y = _below_labels(y, in_flight) + LINE + GAP
+    layout.bottom = layout.end_section(start, y, heights)
+    for box in in_flight.values():
+        box.bottom = layout.bottom - GAP
+    return layout
+
+
+def _below_labels(y: int, in_flight: Mapping[int, Box]) -> int:
+    """Return `y`, or more if blocked commands need the room for their labels."""
+    return max([y, *(box.top + BLOCKED for box in in_flight.values())])
+
+
+def _kind(panel: Panel, command: Command) -> str:
+    kinds = {
+        "write" if command.client == "A" else "read": True,
+        "blocked": command.blocked,
+        "stale": command.remark == STALE,
+        "wrong": panel.contradicts(command),
+    }
+    return " ".join(kind for kind, applies in kinds.items() if applies)

@@ -1,0 +1,119 @@
+"""The recorded result of each run of the demo, as the terminal and the page present it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from harness import pipeline
+from harness.errors import EnvironmentFailed, HarnessError
+from harness.history.record import Results
+from harness.redis.demo.sides import Side, View
+from harness.redis.demo.transcript import Command, Transcript
+from harness.results import Run
+from harness.running.progress import Notify
+from harness.spec import Spec
+from harness.verdicts import UNKNOWN, WORDS
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """A run that has either `results`, or the `error` that kept it from finishing."""
+
+    side: Side
+    run: Run
+    transcript: Transcript
+    version: str = ""
+    results: Results | None = None
+    error: HarnessError | None = None
+
+    @property
+    def system(self) -> str:
+        """The name of the system. The target `redis` also runs Valkey, if only that is found."""
+        if self.side.target == "memorydb":
+            return "MemoryDB"
+        return "Valkey" if self.version.startswith("Valkey") else "Redis"
+
+    @property
+    def server(self) -> str:
+        """The server that ran, which for MemoryDB is not Amazon's service."""
+        if self.side.target == "memorydb":
+            return "MemoryDB (reference implementation)"
+        return self.version or self.system
+
+    @property
+    def panels(self) -> list[Panel]:
+        return [Panel(self, view) for view in self.side.views]
+
+
+@dataclass(frozen=True)
+class Panel:
+    """A view of an outcome."""
+
+    outcome: Outcome
+    view: View
+
+    @property
+    def title(self) -> str:
+        return self.view.title.format(self.outcome.system)
+
+    @property
+    def replies(self) -> list[str]:
+        return self.outcome.transcript.replies([*self.view.clients])
+
+    @property
+    def as_expected(self) -> bool:
+        """Whether the replies, the run's verdict and that of the panel's check are as expected."""
+        results, valid = self.outcome.results, self.outcome.side.expect == "valid"
+        return (
+            results is not None
+            and results.valid is valid
+            and results.claims[self.view.check].valid is valid
+            and self.replies == self.view.replies
+        )
+
+    @property
+    def word(self) -> str:
+        """The verdict of the panel's check: valid, invalid or unknown."""
+        results = self.outcome.results
+        return WORDS[UNKNOWN if results is None else results.claims[self.view.check].valid]
+
+    @property
+    def verdict(self) -> str:
+        """That verdict in the terms of the check, such as `not linearizable`."""
+        failed, passed = self.view.verdicts
+        other = "no verdict" if self.outcome.results is None else "unknown"
+        return {"valid": passed, "invalid": failed}.get(self.word, other)
+
+    @property
+    def conclusion(self) -> str:
+        results = self.outcome.results
+        if results is None:
+            return f"This run did not complete: {self.outcome.error}"
+        if self.as_expected:
+            return self.view.conclusion
+        parts = ["Unexpected outcome."]
+        if self.replies != self.view.replies:
+            got, wanted = "; ".join(self.replies), "; ".join(self.view.replies)
+            parts.append(f'The replies were "{got}" instead of "{wanted}".')
+        return " ".join([*parts, f"The run is {WORDS[results.valid]}."])
+
+    def contradicts(self, command: Command) -> bool:
+        """Return whether a command is a read in a counterexample of the checkers."""
+        violations = self.outcome.results.violations if self.outcome.results else []
+        return command.client != "A" and any(command.operation in v.operations for v in violations)
+
+
+def play(side: Side, spec: Spec, run: Run, say: Notify = lambda text: None) -> Outcome:
+    """Run and check a side. A server that fails leaves an outcome with an error, so that the other
+    sides can still be shown."""
+    try:
+        results = pipeline.run(spec, run, say=say)
+    except EnvironmentFailed as e:
+        return Outcome(side, run, Transcript.read(run.path), error=e)
+    version = run.read_record().target.version
+    return Outcome(side, run, Transcript.read(run.path), version, results)
+
+
+def panels_of(outcomes: Sequence[Outcome]) -> list[Panel]:
+    return [panel for outcome in outcomes for panel in outcome.panels]

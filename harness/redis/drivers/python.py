@@ -1,0 +1,130 @@
+"""Performs commands through redis-py or valkey-glide, with their own defaults.
+
+    python harness/redis/drivers/python.py redis-py
+
+See docs/drivers.md for the lines that it reads and writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TextIO
+
+Call = Callable[[list[str]], Awaitable[Any]]
+THREADS = 2000  # as many as there can be callers
+TLS = os.environ.get("REDIS_URL", "").startswith("rediss:")
+
+
+def addresses(variable: str) -> list[tuple[str, int]]:
+    """Return the addresses in a variable; none if it is not set."""
+    pairs = (each.rsplit(":", 1) for each in os.environ.get(variable, "").split(",") if each)
+    return [(host, int(port)) for host, port in pairs]
+
+
+async def redis_py() -> Call:
+    """Return what performs a command through redis-py."""
+    import redis
+    from redis.cluster import ClusterNode, RedisCluster
+    from redis.sentinel import Sentinel
+
+    login: dict[str, Any] = {
+        "username": os.environ.get("REDIS_USERNAME"),
+        "password": os.environ.get("REDIS_PASSWORD"),
+        "ssl": TLS,
+    }
+    client: Any
+    if nodes := addresses("REDIS_CLUSTER_NODES"):
+        seeds: Any = [ClusterNode(*node) for node in nodes]  # type: ignore[no-untyped-call]
+        client = RedisCluster(startup_nodes=seeds, **login)
+    elif sentinels := addresses("REDIS_SENTINELS"):
+        client = Sentinel(sentinels, sentinel_kwargs={"ssl": TLS}).master_for(
+            os.environ["REDIS_SENTINEL_MASTER"], **login
+        )
+    else:
+        client = redis.Redis.from_url(os.environ["REDIS_URL"])
+    threads = ThreadPoolExecutor(THREADS)
+    loop = asyncio.get_running_loop()
+
+    async def call(words: list[str]) -> Any:
+        value = await loop.run_in_executor(threads, lambda: client.execute_command(*words))
+        return "OK" if value is True else value
+
+    return call
+
+
+async def valkey_glide() -> Call:
+    """Return what performs a command through valkey-glide."""
+    import glide
+
+    password = os.environ.get("REDIS_PASSWORD")
+    login = (
+        glide.ServerCredentials(password, os.environ.get("REDIS_USERNAME")) if password else None
+    )
+    if "REDIS_SENTINELS" in os.environ:
+        sys.exit("the valkey-glide driver does not support Redis Sentinel")
+    client: Any
+    if nodes := addresses("REDIS_CLUSTER_NODES"):
+        seeds = [glide.NodeAddress(*node) for node in nodes]
+        clustered = glide.GlideClusterClientConfiguration(seeds, TLS, login)
+        client = await glide.GlideClusterClient.create(clustered)
+    else:
+        first = glide.NodeAddress(os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))
+        alone = glide.GlideClientConfiguration([first], TLS, login)
+        client = await glide.GlideClient.create(alone)
+
+    async def call(words: list[str]) -> Any:
+        return await client.custom_command(words)
+
+    return call
+
+
+DRIVERS = {"redis-py": redis_py, "valkey-glide": valkey_glide}
+
+
+def plain(value: Any) -> Any:
+    """Return a reply as JSON has it."""
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    return [plain(each) for each in value] if isinstance(value, list) else value
+
+
+async def answer(call: Call, asked: dict[str, Any], answers: TextIO) -> None:
+    """Perform one command, and write its answer."""
+    try:
+        told = {"value": plain(await call(asked["command"]))}
+    except Exception as e:
+        told = {"error": f"{type(e).__name__}: {e}"}
+    answers.write(json.dumps({"id": asked["id"], **told}) + "\n")
+    answers.flush()
+
+
+async def main(name: str) -> None:
+    """Answer the lines of the standard input until it ends."""
+    if "REDIS_URL" not in os.environ:
+        sys.exit("REDIS_URL is not set")
+    answers = os.fdopen(os.dup(1), "w")
+    os.dup2(2, 1)  # valkey-glide logs to the standard output
+    try:
+        call = await DRIVERS[name]()
+    except ImportError as e:
+        sys.exit(
+            f"{e}; install the driver with `pip install {name if name != 'redis-py' else 'redis'}`"
+        )
+    lines = asyncio.StreamReader()
+    loop = asyncio.get_running_loop()
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    under_way = set()
+    async for line in lines:
+        task = asyncio.create_task(answer(call, json.loads(line), answers))
+        under_way.add(task)
+        task.add_done_callback(under_way.discard)
+    os._exit(0)  # threads may wait for a server for long
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1]))

@@ -1,0 +1,364 @@
+"""Faults that servers bring about themselves when an operator tells them to.
+
+They need nothing but a connection to the servers, so they work on servers that nobody else may
+touch. Such servers go on after the run. So what lasts ends by itself, also if the harness is
+killed: a pause and a sleep have a length, and a setting is given back by the guard, a process that
+outlives the harness.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal, TypedDict
+
+import redis.exceptions as rx
+from msgspec import Meta
+
+from harness.db import HandsOver, TakesCommands, Target
+from harness.environments.protocol import CanStart, Environment, Guarded
+from harness.errors import EnvironmentFailed
+from harness.host import Address
+from harness.inputs.search_path import python_command
+from harness.nemesis import victims
+from harness.nemesis.availability import lacking
+from harness.nemesis.protocol import (
+    Arguments,
+    DrawContext,
+    Effect,
+    Layer,
+    NoPrimary,
+    Skipped,
+    Traits,
+    rolled_back_on_failure,
+)
+from harness.nemesis.restart import Done
+from harness.nemesis.system import System
+from harness.redis.client import ConnectFailed, Credentials, RedisConnection
+from harness.topology import Shard
+
+ASKED = (TakesCommands, "does not accept administrative commands from the harness")
+FAILOVER_S = 10.0  # for a hand-over, or a vote
+HELLO_S = 3.0  # Sentinels greet each other every 2 s
+HELLO = "__sentinel__:hello"
+PAUSE_MS = 20_000  # after which a server goes on, whatever became of the harness
+PROBE_S = 0.3  # a write that takes longer is held back
+
+
+class FailoverArguments(TypedDict):
+    """Arguments of `server-failover`. `to`: the replica to promote, as a role or by name."""
+
+    to: victims.Name
+
+
+class ServerFailover:
+    """Trigger the servers' own failover with SENTINEL FAILOVER, CLUSTER FAILOVER or FAILOVER. The
+    first is for Sentinel, the second for Redis Cluster, and the third for plain replication (Redis
+    6.2 and later)."""
+
+    name = "server-failover"
+    traits = Traits(
+        layer=Layer.ROLES, disturbs=frozenset({"roles"}), in_all=False, moves_primary=True
+    )
+    takes = FailoverArguments
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        if isinstance(env, CanStart) and not isinstance(target, HandsOver):
+            return (
+                f"target {target.name} has no server-side failover command; use the failover "
+                "fault instead"
+            )
+        return lacking(target, env, capability=ASKED, nodes=2)
+
+    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
+        shard, suffix = victims.draw_shard(chance.rng, system.target.topology())
+        return {"to": f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}"}
+
+    async def inject(
+        self, system: System[Environment, TakesCommands], arguments: Arguments
+    ) -> Done:
+        target = system.target
+        topology = target.topology()
+        shard = topology.of_node(arguments["to"]) or victims.shard_of(arguments["to"], system)
+        if shard.primary is None:
+            raise NoPrimary
+        able = [node for node in shard.replicas if node in system.up]
+        if not able:
+            raise Skipped("no replica is available for promotion")
+        new = victims.choose(arguments["to"], able)
+        if isinstance(system.env, CanStart):
+            return await self._handed_over(system, new)
+        began = system.env.now()
+        how = await self._ask(system, shard.primary, new)
+        found = await _another_primary(system, shard)
+        took_ms = round((system.env.now() - began) / 1e6)
+        did = {"how": how, "old": shard.primary, "asked_for": new}
+        return Done(did, Effect(found is not None, {"new": found, "took_ms": took_ms}))
+
+    @staticmethod
+    async def _handed_over(system: System[Environment, Any], new: str) -> Done:
+        """Have a server of ours hand over; its new replication history proves that it did."""
+        began = system.env.now()
+        try:
+            did = await system.target.hand_over(new)
+        except EnvironmentFailed as e:
+            raise _refusal(e) from e
+        took_ms = round((system.env.now() - began) / 1e6)
+        return Done({"how": "FAILOVER", **did}, Effect(True, {"new": new, "took_ms": took_ms}))
+
+    @staticmethod
+    async def _ask(system: System[Environment, TakesCommands], old: str, new: str) -> str:
+        """Ask whoever decides; return the command. Raises `Skipped` if it is refused."""
+        ask = system.target.ask
+        try:
+            if "cluster_enabled:1" in str(await ask(old, "INFO", "cluster")):
+                await ask(new, "CLUSTER", "FAILOVER")
+                return "CLUSTER FAILOVER"
+            watcher = await _sentinel(system, old)
+            if watcher is not None:
+                host, port, name = watcher
+                await _ask_sentinel(system, (host, port), name)
+                return f"SENTINEL FAILOVER {name}"
+            host, port = await _as_its_primary_sees(system, old, new)
+            ms = round(FAILOVER_S * 1000)
+            await ask(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
+            return f"FAILOVER TO {host} {port}"
+        except (rx.ResponseError, ConnectFailed) as e:
+            raise Skipped(f"the servers rejected the failover: {e}"[:300]) from e
+        except EnvironmentFailed as e:
+            raise _refusal(e) from e
+
+
+async def _sentinel(
+    system: System[Environment, TakesCommands], primary: str
+) -> tuple[str, int, str] | None:
+    """Return the address of a Sentinel that watches a primary, and the name that it has there."""
+    names = str(await system.target.ask(primary, "CLIENT", "LIST"))
+    if "name=sentinel-" not in names:
+        return None
+    address = system.env.control_address(primary)
+    connection = RedisConnection(address, system.target.options.credentials, HELLO_S)
+    await connection.open()
+    try:
+        await connection.call("SUBSCRIBE", HELLO)
+        async with asyncio.timeout(HELLO_S):
+            _, _, text = await connection.receive()
+    finally:
+        await connection.close()
+    host, port, _, _, name, *_ = str(text).split(",")
+    return host, int(port), name
+
+
+async def _ask_sentinel(
+    system: System[Environment, TakesCommands], address: Address, name: str
+) -> None:
+    """Ask a Sentinel for a failover. Most need no password; else it is that of the nodes."""
+    for credentials in (Credentials(), system.target.options.credentials):
+        sentinel = RedisConnection(address, credentials, 2.0)
+        try:
+            await sentinel.open()
+            await sentinel.call("SENTINEL", "FAILOVER", name)
+            return
+        except (rx.AuthenticationError, rx.NoPermissionError, ConnectFailed):
+            if credentials == system.target.options.credentials:
+                raise
+        finally:
+            await sentinel.close()
+
+
+async def _as_its_primary_sees(
+    system: System[Environment, TakesCommands], primary: str, replica: str
+) -> tuple[str, int]:
+    """Return the address by which a primary knows a replica, whose run says which one it is."""
+    reply = await system.target.ask(primary, "ROLE")
+    known = [(str(host), int(port)) for host, port, _ in reply[2]]
+    host, port = system.env.control_address(replica)
+    same = [each for each in known if each == (host, port)]
+    of_port = [each for each in known if each[1] == port]
+    if not same and len(of_port) != 1:
+        raise Skipped(f"{primary} does not list {host}:{port} among its replicas: {known}")
+    return (same or of_port)[0]
+
+
+async def _another_primary(system: System[Environment, TakesCommands], before: Shard) -> str | None:
+    """Wait until clients have another primary of a shard than before; return it."""
+    deadline = system.env.now() + int(FAILOVER_S * 1e9)
+    while system.env.now() < deadline:
+        shard = system.target.topology().shard_named(before.name)
+        if shard is not None and shard.primary not in (None, before.primary):
+            return shard.primary
+        await asyncio.sleep(0.05)
+    return None
+
+
+class ClientPause:
+    """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed, or for 20 s."""
+
+    name = "client-pause"
+    traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
+    takes = victims.Victim
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, capability=ASKED)
+
+    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
+        return {"victim": victims.draw_node(chance, system)}
+
+    async def inject(
+        self, system: System[Environment, TakesCommands], arguments: Arguments
+    ) -> ClientsPaused:
+        node = victims.resolve(arguments["victim"], system)
+        paused = ClientsPaused(system, node)
+        async with rolled_back_on_failure(paused):
+            await asked(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+        return paused
+
+
+class ClientsPaused:
+    def __init__(self, system: System[Environment, TakesCommands], node: str) -> None:
+        self.did = {"node": node}
+        self._system = system
+        self._node = node
+
+    async def heal(self) -> Effect:
+        ask = self._system.target.ask
+        try:  # a message to nobody is held back as a write is
+            await ask(self._node, "PUBLISH", "harness", "probe", timeout_s=PROBE_S)
+            held = False
+        except EnvironmentFailed:
+            held = True
+        await ask(self._node, "CLIENT", "UNPAUSE")
+        return Effect(held, {"node": self._node})
+
+
+class Sleep(victims.Victim):
+    ms: Annotated[int, Meta(ge=1, le=20_000)]
+
+
+class DebugSleep:
+    """Block a server for a while with DEBUG SLEEP, as if it were swapped out."""
+
+    name = "debug-sleep"
+    traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
+    takes = Sleep
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, capability=ASKED)
+
+    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
+        ms = chance.rng.randint(500, max(501, chance.scaled(3000)))
+        return {"victim": victims.draw_node(chance, system), "ms": ms}
+
+    def injection_ms(self, arguments: Arguments, target: Target) -> int:
+        return int(arguments["ms"])
+
+    async def inject(
+        self, system: System[Environment, TakesCommands], arguments: Arguments
+    ) -> Done:
+        node, ms = victims.resolve(arguments["victim"], system), arguments["ms"]
+        began = system.env.now()
+        await asked(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
+        took_ms = round((system.env.now() - began) / 1e6)
+        return Done({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
+
+
+# Settings that change what a server does, but can lose nothing that it keeps otherwise.
+SETTINGS: Mapping[str, str] = {
+    "min-replicas-to-write": "100",  # every write is refused
+    "client-output-buffer-limit": "replica 16kb 16kb 1",  # replicas are cut off and synchronize
+    "appendfsync": "no",  # what is acknowledged is synced later
+}
+
+
+class Setting(victims.Victim):
+    setting: Literal["min-replicas-to-write", "client-output-buffer-limit", "appendfsync"]
+
+
+class ConfigSet:
+    """Use CONFIG SET to make a server reject writes, disconnect its replicas or delay fsync.
+    Healing restores the previous value."""
+
+    name = "config-set"
+    traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes", "links"}), in_all=False)
+    takes = Setting
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, capability=ASKED)
+
+    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
+        setting = chance.rng.choice(sorted(SETTINGS))
+        return {"victim": victims.draw_node(chance, system), "setting": setting}
+
+    async def inject(
+        self, system: System[Environment, TakesCommands], arguments: Arguments
+    ) -> Configured:
+        node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
+        found = await asked(system, node, "CONFIG", "GET", setting)
+        if len(found) != 2:
+            raise Skipped(f"the server has no configuration parameter {setting!r}")
+        configured = Configured(system, node, setting, str(found[1]))
+        if configured.key in system.borrowed:
+            raise Skipped(f"another active fault has already changed {setting} on {node}")
+        system.borrowed.add(configured.key)
+        async with rolled_back_on_failure(configured):
+            await configured.guard()
+            await asked(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
+        return configured
+
+
+class Configured:
+    def __init__(
+        self, system: System[Environment, TakesCommands], node: str, setting: str, before: str
+    ) -> None:
+        self.did = {"node": node, "setting": setting, "to": SETTINGS[setting], "from": before}
+        self._system = system
+        self._node = node
+        self._setting = setting
+        self._before = before
+
+    @property
+    def key(self) -> str:
+        return f"config-set {self._node} {self._setting}"
+
+    async def guard(self) -> None:
+        """Have the setting given back even if the harness is killed."""
+        env, credentials = self._system.env, self._system.target.options.credentials
+        if not isinstance(env, Guarded) or isinstance(env, CanStart):
+            return  # servers of the run end with it
+        host, port = env.control_address(self._node)
+        what = {
+            "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
+            **credentials.of_redis_py(), "setting": self._setting, "value": self._before,
+        }  # fmt: skip
+        argv = python_command("harness.redis.faults.restore_config", json.dumps(what))
+        await env.guard.register(self.key, argv)
+
+    async def heal(self) -> Effect:
+        ask = self._system.target.ask
+        _, now = await ask(self._node, "CONFIG", "GET", self._setting)
+        if str(now) != self._before:
+            await ask(self._node, "CONFIG", "SET", self._setting, self._before)
+        if isinstance(self._system.env, Guarded) and not isinstance(self._system.env, CanStart):
+            await self._system.env.guard.withdraw(self.key)
+        self._system.borrowed.discard(self.key)
+        return Effect(str(now) != self._before, {"node": self._node, "was": str(now)})
+
+
+async def asked(
+    system: System[Environment, TakesCommands], node: str, *command: Any, **options: Any
+) -> Any:
+    """Return a server's reply. Raises `Skipped` if it refuses, and `EnvironmentFailed` if it does
+    not answer: it may have done it."""
+    try:
+        return await system.target.ask(node, *command, **options)
+    except EnvironmentFailed as e:
+        if node in system.failing and await system.env.state(node) == "dead":
+            raise Skipped(f"{node} exited because of an injected disk error") from e
+        raise _refusal(e) from e
+
+
+def _refusal(error: EnvironmentFailed) -> Exception:
+    if isinstance(error.__cause__, rx.ResponseError):
+        return Skipped(f"the server rejected the command: {error}"[:300])
+    return error

@@ -1,0 +1,111 @@
+"""What servers do in a child process, drawn out so that the next fault meets it under way.
+
+A server's own setting for its tests makes the child wait after each key. The child has its copy of
+the setting, so the server gets the usual one back at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import AsyncIterator
+from typing import Annotated
+
+from msgspec import Meta
+
+from harness.db import TakesCommands, Target
+from harness.environments.protocol import Environment
+from harness.errors import EnvironmentFailed
+from harness.nemesis import victims
+from harness.nemesis.availability import lacking
+from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
+from harness.nemesis.restart import Done
+from harness.nemesis.system import System
+from harness.nemesis.upgrade import STARTS
+from harness.redis.faults.admin_commands import ASKED, asked
+
+DELAY = "rdb-key-save-delay"
+LASTS_MS = (500, 3000)
+KEY_US = 100_000  # at most, as keys may come between the count and the fork
+BEGINS_NS = 3 * 10**9  # until a replica is back: it tries once a second
+Asking = System[Environment, TakesCommands]
+
+
+class Drawn(victims.Victim):
+    """`ms`: about how long the child takes."""
+
+    ms: Annotated[int, Meta(ge=0, le=20_000)]
+
+
+class Rewrite:
+    """Make a node slowly rewrite its append-only file (BGREWRITEAOF) while other faults occur."""
+
+    name = "rewrite"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
+    takes = Drawn
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, environment=STARTS, capability=ASKED)
+
+    def draw(self, chance: DrawContext, system: Asking) -> Arguments:
+        return {"victim": victims.draw_node(chance, system), "ms": chance.rng.randint(*LASTS_MS)}
+
+    async def inject(self, system: Asking, arguments: Arguments) -> Done:
+        node = victims.resolve(arguments["victim"], system)
+        async with _slow_children(system, node, arguments["ms"]):
+            began = "started" in str(await asked(system, node, "BGREWRITEAOF"))
+        return Done({"node": node, "ms": arguments["ms"]}, Effect(began, {"node": node}))
+
+
+class Resync:
+    """Force a primary's replicas into a slow full resynchronization while other faults occur. The
+    servers' configuration determines whether it is disk-based, diskless or dual-channel."""
+
+    name = "resync"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
+    takes = Drawn
+
+    def available(self, target: Target, env: Environment) -> str | None:
+        return lacking(target, env, environment=STARTS, capability=ASKED, nodes=2)
+
+    def draw(self, chance: DrawContext, system: Asking) -> Arguments:
+        return {"victim": victims.draw_primary(chance, system), "ms": chance.rng.randint(*LASTS_MS)}
+
+    async def inject(self, system: Asking, arguments: Arguments) -> Done:
+        node = victims.resolve(arguments["victim"], system)
+        if not system.target.topology().is_primary(node):
+            raise Skipped(f"{node} is not a primary")
+        before, _ = await _full_syncs(system, node)
+        async with _slow_children(system, node, arguments["ms"]):
+            await asked(system, node, "DEBUG", "CHANGE-REPL-ID")
+            await asked(system, node, "CLIENT", "KILL", "TYPE", "replica")
+            deadline, count, forked = system.env.now() + BEGINS_NS, before, False
+            while not (count > before and forked) and system.env.now() < deadline:
+                await asyncio.sleep(0.02)
+                await _slow_down(system, node, arguments["ms"])  # it has more keys by now
+                count, forked = await _full_syncs(system, node)
+        measured = {"node": node, "full_syncs": count - before}
+        return Done({"node": node, "ms": arguments["ms"]}, Effect(count > before, measured))
+
+
+async def _full_syncs(system: Asking, node: str) -> tuple[int, bool]:
+    """Return how many a node has begun, and whether it has a child that sends its data."""
+    info = str(await asked(system, node, "INFO"))
+    found = re.search(r"sync_full:(\d+)", info)
+    return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
+
+
+async def _slow_down(system: Asking, node: str, ms: int) -> None:
+    keys = max(1, int(await asked(system, node, "DBSIZE")))
+    await asked(system, node, "CONFIG", "SET", DELAY, min(ms * 1000 // keys, KEY_US))
+
+
+@contextlib.asynccontextmanager
+async def _slow_children(system: Asking, node: str, ms: int) -> AsyncIterator[None]:
+    try:
+        await _slow_down(system, node, ms)
+        yield
+    finally:
+        with contextlib.suppress(EnvironmentFailed):  # one that has ended has forgotten it
+            await system.target.ask(node, "CONFIG", "SET", DELAY, 0)

@@ -1,0 +1,25 @@
+"""Gives a server back a setting that a fault had changed, where the harness was killed before.
+
+python -m harness.redis.faults.restore_config JSON
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+
+import redis
+
+from harness.environments.guard import PASSWORD
+
+
+def main() -> None:
+    what = json.loads(sys.argv[1])
+    setting, value = what.pop("setting"), what.pop("value")
+    client = redis.Redis(password=os.environ.get(PASSWORD), socket_timeout=5, **what)
+    client.config_set(setting, value)
+
+
+if __name__ == "__main__":
+    main()

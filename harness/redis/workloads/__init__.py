@@ -1,0 +1,1 @@
+"""Workloads that exist only for Redis. Each sends its own commands."""

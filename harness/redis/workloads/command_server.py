@@ -1,0 +1,104 @@
+"""What workloads of arbitrary commands ask a server before they begin: version, time, commands."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, NamedTuple
+
+import redis.exceptions as rx
+
+from harness.errors import UsageError
+from harness.redis.client import RedisConnection, error_code, replies
+from harness.redis.workloads.command_docs import Documented, read_docs, with_own_subcommands
+from harness.registry import load
+
+QUICK_MS = 1.0  # a round trip after which the server's clock is known well enough
+ASKING_MS = 700.0  # for how long it is asked again
+
+
+class Server(NamedTuple):
+    """`model`: of its version. `commands`: those on keys. `ahead_ms`: its clock, from that of the
+    event loop."""
+
+    model: Any
+    commands: list[Documented]
+    is_cluster: bool
+    ahead_ms: float
+
+
+def model_of(server: str) -> Any:
+    """Return the model of the commands of a server, given its name and version."""
+    return load("harness.models", "redis").of(server)
+
+
+async def ask_server(connection: RedisConnection, workload: str) -> Server:
+    """Return what a server says of itself. Raises `UsageError`, which names the workload."""
+    version = await _version(connection)
+    model = model_of(version)
+    if model.is_too_old:
+        raise UsageError(
+            f"--workload {workload} requires Redis 6.2 or later, but the server is {version}"
+        )
+    is_cluster = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
+    ahead_ms = await _ahead_ms(connection)
+    try:
+        info = await connection.call("COMMAND")
+    except rx.ResponseError as e:
+        raise UsageError(
+            f"--workload {workload} requires the server to support COMMAND: {e}"
+        ) from e
+    try:
+        docs = await connection.call("COMMAND", "DOCS")
+    except rx.ResponseError:  # before Redis 7.0
+        docs, own = model.documented()
+        info = with_own_subcommands(info, own)
+    every = read_docs(docs, info)
+    if {c.writes for c in every} != {False, True}:
+        raise UsageError(
+            f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
+            "and commands that write keys"
+        )
+    return Server(model, every, is_cluster, ahead_ms)
+
+
+async def _version(connection: RedisConnection) -> str:
+    """Return the name and the version of a server; empty if it does not say."""
+    try:
+        info = str(await connection.call("INFO", "server"))
+    except rx.ResponseError:
+        return ""
+    for name in ("valkey", "redis"):
+        for line in info.splitlines():
+            if line.startswith(f"{name}_version:"):
+                return f"{name} {line.partition(':')[2].strip()}"
+    return ""
+
+
+async def _ahead_ms(connection: RedisConnection) -> float:
+    """Return by how much the server's clock is ahead of the event loop's, at least. An answer is as
+    old as its way back was long, so after a slow one it is asked again, and the freshest counts."""
+    began, found = loop_ms(), []
+    while True:
+        sent = loop_ms()
+        found.append(await _clock_ms(connection) - loop_ms())
+        if loop_ms() - sent <= QUICK_MS or loop_ms() - began > ASKING_MS:
+            return max(found)
+
+
+async def _clock_ms(connection: RedisConnection) -> float:
+    seconds, micros = replies.array("TIME", await connection.call("TIME"), length=2)
+    return int(seconds) * 1000 + int(micros) / 1000
+
+
+def loop_ms() -> float:
+    """Return the time of the event loop."""
+    return asyncio.get_running_loop().time() * 1000
+
+
+def plain_reply(reply: Any) -> Any:
+    """Return a reply with all errors, nested ones too, as the model represents them."""
+    if isinstance(reply, Exception):
+        return {"error": error_code(reply)}
+    if isinstance(reply, list):
+        return [plain_reply(each) for each in reply]
+    return reply

@@ -1,0 +1,191 @@
+"""Create and delete keys, and check the results of KEYS, SCAN, DBSIZE and RANDOMKEY.
+
+KEYS, SCAN, DBSIZE and RANDOMKEY name no key. A server that holds replies back for the keys that a
+command names may show by these what is not committed, and be found right by all other workloads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+import redis.exceptions as rx
+from msgspec.structs import replace
+
+from harness.checkers.linearizability import Linearizable
+from harness.checkers.verdict import Checker
+from harness.db import Disturbance
+from harness.errors import UsageError
+from harness.generators import Context, Generator, Step, invocation
+from harness.history.operations import Op
+from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.models.set import Set
+from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role, with_roles
+from harness.workloads.base import WorkloadOptions, effects_by_way, final_reads, log_claims
+
+READS_PERCENT = 60
+KEYS = 24  # that exist at a time, about
+ASKED = 40  # how many of the newest keys are asked for alone
+COUNT = 100_000  # for SCAN: more than there are keys, so that one call returns all
+ALL = 0  # the number of the set: every key of a node is in it
+LISTING = ("KEYS", "SCAN")
+QUESTIONS = ("contains", "contains", "size", "any", "read", "read")
+
+
+class KeysComeAndGo(msgspec.Struct, frozen=True):
+    """Creations of keys, each once, deletions of those that were acknowledged, each once, and
+    questions."""
+
+    reads_percent: int
+    count: int = 0
+    live: tuple[int, ...] = ()
+
+    def next(self, ctx: Context, /) -> Step:
+        draw = ctx.rng.randrange
+        if draw(100) < self.reads_percent:
+            f = QUESTIONS[draw(len(QUESTIONS))]
+            asked = max(0, self.count - 1 - draw(ASKED)) if f == "contains" else None
+            how = LISTING[draw(len(LISTING))] if f == "read" else None
+            return invocation(ctx, f, [ALL, asked], how=how), self
+        place = draw(2 * KEYS)
+        if place < len(self.live):
+            left = self.live[:place] + self.live[place + 1 :]
+            return invocation(ctx, "remove", [ALL, self.live[place]]), replace(self, live=left)
+        return invocation(ctx, "add", [ALL, self.count]), replace(self, count=self.count + 1)
+
+    def update(self, ctx: Context, op: Op, /) -> Generator:
+        if op.type != "ok" or op.f != "add":
+            return self
+        return replace(self, live=(*self.live, op.value[1]))
+
+
+class Keyspace:
+    """Claim: creations and deletions of keys, and the answers of EXISTS, KEYS, SCAN, DBSIZE and
+    RANDOMKEY, are linearizable. It needs servers that have no other keys."""
+
+    name = "keyspace"
+    depends_on: frozenset[Disturbance] = frozenset()
+    reads = frozenset(QUESTIONS)
+    blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
+    protected: frozenset[str] = frozenset()
+    forms: Mapping[str, Form] = {}
+    minimum: Mapping[str, int] = {"add": 10, "remove": 10, "read": 10}
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        self._options = options
+        self._prefix = f"{options.prefix}{{k}}"
+
+    def generator(self) -> Generator:
+        return KeysComeAndGo(self._options.reads_or(READS_PERCENT))
+
+    async def prepare(self, connection: RedisConnection) -> None:
+        """Refuse servers that have other keys: KEYS would block them, and DBSIZE counts them."""
+        others = replies.integer("DBSIZE", await connection.call("DBSIZE"), least=0)
+        if others:
+            raise UsageError(
+                "--workload keyspace requires an empty database, but the server has "
+                f"{counted(others, 'key')}"
+            )
+
+    def final(self) -> Generator | None:
+        return final_reads([ALL])
+
+    def claims(self) -> dict[str, Checker]:
+        return {"linearizable": Linearizable(Set()), **log_claims(self, self._options)}
+
+    def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
+        """Return how often KEYS and SCAN returned keys."""
+        return effects_by_way(recorded, "read")
+
+    def wrote(self, op: Op) -> bool:
+        return bool(self.effects(op))
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        element = op.value[1]
+        if op.f == "add":
+            return [("SET", self._name(element), str(element))]
+        if op.f != "remove" or (isinstance(element, list) and not element[1]):
+            return []
+        return [("DEL", self._name(element[0] if isinstance(element, list) else element))]
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        seen = op.value[1]
+        if op.f == "contains":
+            seen = [seen[0]] if seen[1] else []
+        elif op.f != "read":
+            seen = [seen] if op.f == "any" and seen is not None else []
+        return [("SET", self._name(v), str(v)) for v in seen]
+
+    def _name(self, element: int) -> str:
+        return f"{self._prefix}{element}"
+
+    def keys_of(self, op: Op) -> list[str]:
+        """Return the key of an element, and for all but questions about one the prefix, for which
+        the whole keyspace stands."""
+        if op.f == "contains":
+            asked = op.value[1]
+            return [self._name(asked[0] if isinstance(asked, list) else asked)]
+        if op.f not in ("add", "remove"):
+            return [self._prefix]
+        element = op.value[1]
+        return [self._name(element[0] if isinstance(element, list) else element), self._prefix]
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        element = op.value[1]
+        if op.f == "add":
+            stored = self._options.values.stored(element)
+            replies.ok("SET", await connection.call("SET", self._name(element), stored))
+            return op.completed("ok")
+        if op.f == "remove":
+            reply = await connection.call("DEL", self._name(element))
+            removed = replies.integer("DEL", reply, least=0, most=1)
+            return op.completed("ok", value=[ALL, [element, bool(removed)]])
+        seen, role = await self._ask(connection, op)
+        return op.completed("ok", value=[ALL, seen], role=role)
+
+    async def _ask(self, connection: RedisConnection, op: Op) -> tuple[Any, str | None]:
+        """Return the answer to a question, and the role of the node."""
+        f, element = op.f, op.value[1]
+        if f == "contains":
+            reply, role = await with_role(connection, "EXISTS", self._name(element))
+            return [element, bool(replies.integer("EXISTS", reply, least=0, most=1))], role
+        if f == "size":
+            reply, role = await self._of_all(connection, "DBSIZE")
+            return replies.integer("DBSIZE", reply, least=0), role
+        if f == "any":
+            reply, role = await self._of_all(connection, "RANDOMKEY")
+            return None if reply is None else self._element("RANDOMKEY", reply), role
+        pattern = f"{self._prefix}*"
+        if op.how != "SCAN":
+            reply, role = await self._of_all(connection, "KEYS", pattern)
+            return self._elements("KEYS", reply), role
+        reply, role = await self._of_all(connection, "SCAN", 0, "MATCH", pattern, "COUNT", COUNT)
+        cursor, names = replies.array("SCAN", reply, length=2)
+        if cursor != "0":
+            raise WrongReply("SCAN", cursor, "cursor 0, because COUNT exceeded the number of keys")
+        return self._elements("SCAN", names), role
+
+    async def _of_all(self, connection: RedisConnection, *command: Any) -> tuple[Any, str | None]:
+        """Send a command that names no key. In a cluster any node answers it, so one that names a
+        key goes before, which a node that does not have them redirects. While their slot moves, ASK
+        leads to a node that has only some of them."""
+        if connection.asking:
+            raise rx.ResponseError(
+                "TRYAGAIN the keys are split between two nodes while their slot is migrating"
+            )
+        (owned, reply), role = await with_roles(connection, ("EXISTS", self._prefix), command)
+        for each in (owned, reply):
+            if isinstance(each, Exception):
+                raise each
+        return reply, role
+
+    def _elements(self, command: str, names: Any) -> list[int]:
+        return sorted(self._element(command, name) for name in replies.array(command, names))
+
+    def _element(self, command: str, name: Any) -> int:
+        number = name.removeprefix(self._prefix) if isinstance(name, str) else ""
+        if not number.isdecimal():
+            raise WrongReply(command, name, f"a key that begins with {self._prefix}")
+        return int(number)

@@ -1,0 +1,240 @@
+"""Publish Pub/Sub messages, alone or together with a write, and check their delivery."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+import redis.exceptions as rx
+from msgspec.structs import replace
+
+from harness.checkers.verdict import Checker
+from harness.db import Disturbance
+from harness.generators import (
+    NANOS,
+    AnyOf,
+    Context,
+    Delay,
+    Generator,
+    On,
+    Step,
+    invocation,
+    mix,
+    shares,
+)
+from harness.history.operations import Op
+from harness.redis.checkers.pubsub import IN_VAIN, PUBLISHES, Messages, channel_of
+from harness.redis.client import (
+    Form,
+    RedisConnection,
+    WrongReply,
+    replies,
+    transaction,
+    whole_transaction,
+    with_role,
+)
+from harness.redis.workloads.subscriber import SLACK_S, Listener
+from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+
+KEY_LIFE_NS: Final = 2 * NANOS
+LIVE_KEYS: Final = 2
+PUBLISH_EVERY_NS: Final = NANOS // 100
+LISTENERS_PERCENT: Final = 50
+LISTEN_MS: Final = (60, 250, 1000)
+WAYS: Final = ("publish", "publish", "publish-exec", "publish-script", IN_VAIN)
+_TOGETHER: Final = """
+redis.call('RPUSH', KEYS[1], ARGV[1])
+local heard = redis.call('PUBLISH', KEYS[2], ARGV[1])
+if ARGV[2] == '1' then redis.call('SPUBLISH', KEYS[2], ARGV[1]) end
+return heard
+"""
+
+
+def live_key(ctx: Context) -> int:
+    """Return one of the keys that are in use now."""
+    return ctx.time // KEY_LIFE_NS * LIVE_KEYS + ctx.rng.randrange(LIVE_KEYS)
+
+
+class Publishes(msgspec.Struct, frozen=True):
+    """Messages, each with a number of its own. `commands`: PUBLISH, and SPUBLISH if there is it."""
+
+    commands: tuple[str, ...]
+    count: int = 0
+
+    def next(self, ctx: Context, /) -> Step:
+        f = ctx.rng.choice(WAYS)
+        how = ctx.rng.choice(self.commands) if f == "publish" else " ".join(self.commands)
+        op = invocation(ctx, f, [live_key(ctx), self.count], how=how)
+        return op, replace(self, count=self.count + 1)
+
+    def update(self, ctx: Context, op: Op, /) -> Generator:
+        return self
+
+
+class Listens(msgspec.Struct, frozen=True):
+    """Subscriptions at any node."""
+
+    nodes: tuple[str, ...]
+    most_ms: int
+
+    def next(self, ctx: Context, /) -> Step:
+        for_ms = min(self.most_ms, ctx.rng.choice(LISTEN_MS))
+        node = ctx.rng.choice(self.nodes)
+        return invocation(ctx, "listen", [live_key(ctx), for_ms], node=node), self
+
+    def update(self, ctx: Context, op: Op, /) -> Generator:
+        return self
+
+
+class MessagesOfChannels:
+    """Claim: subscribers hear what was published, once, in order, while they are subscribed, and
+    nothing of transactions that did not happen. Where messages come from a log, nobody misses one.
+    """
+
+    name = "messages"
+    depends_on: frozenset[Disturbance] = frozenset()
+    reads = frozenset({"listen", "read"})
+    forms: Mapping[str, Form] = {
+        "publish-exec": "exec", "publish-script": "plain-script", IN_VAIN: "exec",
+    }  # fmt: skip
+    minimum: Mapping[str, int] = {"publish": 10, "publish-exec": 5, "publish-script": 5}
+    least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * SLACK_S
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        self._options = options
+        self._values = options.values
+        self._used: dict[int, None] = {}
+        self._commands = ["SUBSCRIBE", "PSUBSCRIBE"]
+        # A user who may not begin a transaction would publish what is to be given up.
+        self._has_multi = options.owned
+
+    async def prepare(self, connection: RedisConnection) -> None:
+        """Ask whether there are channels of shards, as since Redis 7.0."""
+        try:
+            known = await connection.call("COMMAND", "INFO", "SSUBSCRIBE")
+        except rx.ResponseError:  # the user may not ask
+            return
+        if any(known or ()):
+            self._commands.append("SSUBSCRIBE")
+
+    def generator(self) -> Generator:
+        n = self._options.concurrency
+        publishers = sum(1 << worker for worker in shares(n, 100 - LISTENERS_PERCENT))
+        commands = tuple(dict.fromkeys(PUBLISHES[each] for each in self._commands))
+        publishes = Delay(Publishes(commands), PUBLISH_EVERY_NS)
+        timeout_s = self._options.timeout_s or self.least_timeout_s
+        most_ms = round(max(0.0, timeout_s - 2 * SLACK_S) * 1000) or LISTEN_MS[0]
+        listens = Listens(self._options.nodes, most_ms)
+        if n == 1:
+            return mix(publishes, listens)
+        return AnyOf((On(publishers, publishes), On((1 << n) - 1 & ~publishers, listens)))
+
+    def final(self) -> Generator | None:
+        return final_reads(sorted(self._used))
+
+    def claims(self) -> dict[str, Checker]:
+        return {
+            "messages": Messages(logged="log" in self._options.promises),
+            **log_claims(self, self._options),
+        }
+
+    def _name(self, key: int) -> str:
+        return f"{self._options.prefix}{{m{key}}}"
+
+    def keys_of(self, op: Op) -> list[str]:
+        """Return the list of a key."""
+        return [f"{self._name(op.value[0])}list"]
+
+    def _watched(self, key: int) -> str:
+        return f"{self._name(key)}listwatched"
+
+    def other_keys(self) -> Iterable[str]:
+        return map(self._watched, self._used)
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        self._used.setdefault(key)
+        (name,) = self.keys_of(op)
+        if op.f == "listen":
+            listener = Listener(connection, self._name(key), self._commands, self._values.number)
+            heard = await listener.listen(value / 1000)
+            return op.completed("ok", value=[key, msgspec.to_builtins(heard)])
+        if op.f == "read":
+            reply, role = await with_role(connection, "LRANGE", name, 0, -1)
+            seen = self._values.numbers("LRANGE", reply)
+            return op.completed("ok", value=[key, seen], role=role)
+        channel, text = f"{self._name(key)}{channel_of(value)}", self._values.stored(value)
+        publishes = [(command, channel, text) for command in (op.how or "PUBLISH").split()]
+        if op.f == IN_VAIN:
+            if not self._has_multi:
+                return op.completed("fail", error="not sent before a transaction has succeeded")
+            try:
+                await self._in_vain(connection, op, publishes)
+            except rx.RedisError:
+                await connection.close()  # it may still watch a key, or queue commands
+                raise
+            return op.completed("ok")
+        if op.f == "publish":
+            heard = await connection.call(*publishes[0])
+        elif op.f == "publish-script":
+            both = int(len(publishes) > 1)
+            heard = await connection.call("EVAL", _TOGETHER, 2, name, channel, text, both)
+        else:
+            (length, heard, *_), _ = await whole_transaction(
+                connection, ("RPUSH", name, text), *publishes
+            )
+            replies.integer("RPUSH", length, least=1)
+            self._has_multi = True
+        replies.integer("PUBLISH", heard, least=0)
+        return op.completed("ok")
+
+    async def _in_vain(
+        self, connection: RedisConnection, op: Op, publishes: Sequence[Sequence[Any]]
+    ) -> None:
+        """Publish in a transaction that is discarded, or refused, or aborted by a WATCH."""
+        key, number = op.value
+        if number % 3 == 0:
+            replied = await connection.calls(("MULTI",), *publishes, ("DISCARD",))
+            error = next((each for each in replied if isinstance(each, Exception)), None)
+            if error is not None:
+                raise error
+        elif number % 3 == 1:
+            wrong = await connection.calls(("MULTI",), *publishes, ("GET",), ("EXEC",))
+            if not isinstance(wrong[-1], rx.ExecAbortError):
+                raise wrong[-1] if isinstance(wrong[-1], Exception) else _executed(wrong[-1])
+        else:
+            replies.ok("WATCH", await connection.call("WATCH", self._watched(key)))
+            replies.ok("SET", await connection.call("SET", self._watched(key), number))
+            result, _ = await transaction(connection, *publishes)
+            if result is not None:
+                raise _executed(result)
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        """Return what stands in the log of a message."""
+        if not op.f.startswith("publish") or op.f == IN_VAIN:
+            return []
+        key, number = op.value
+        channel = f"{self._name(key)}{channel_of(number)}"
+        published: list[tuple[str, ...]] = [
+            (c, channel, str(number)) for c in (op.how or "PUBLISH").split()
+        ]
+        if op.f == "publish":
+            return published
+        return [("RPUSH", self.keys_of(op)[0], str(number)), *published]
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        key, seen = op.value
+        if op.f == "read":
+            return [("RPUSH", self.keys_of(op)[0], str(number)) for number in seen]
+        if op.f != "listen":
+            return []
+        return [
+            (PUBLISHES[name.split()[0]], f"{self._name(key)}{channel_of(number)}", str(number))
+            for name, its in seen.items()
+            for number in its.get("heard", ())
+        ]
+
+
+def _executed(reply: Any) -> WrongReply:
+    return WrongReply("EXEC", reply, "an error or nil, because the transaction had to abort")

@@ -1,0 +1,155 @@
+"""Set keys with a TTL, and check that each key exists before its expiry time and not after.
+
+Near a deadline no answer is wrong, as the clocks of servers and harness differ. So keys are read
+long enough to be certainly gone, and the newest acknowledged ones once more in the end: an expired
+key may come back with a primary whose clock is behind.
+
+A write that changes a value keeps its time to live. So some keys are written in between, by scripts
+that leave the value as it was, and that write nothing to a key that has expired.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.checkers.datatypes.ttl import LinearizableExpiry, TimesToLive
+from harness.checkers.verdict import Checker
+from harness.db import Disturbance
+from harness.generators import Context, Generator, Step, invocation
+from harness.history.operations import Op
+from harness.history.recorded import Recorded
+from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
+from harness.workloads.base import WorkloadOptions, beside, effects_by_way, final_reads, log_claims
+
+READS_PERCENT = 80
+LEFT_PERCENT = 15  # of the reads ask how long a key lives yet
+TOUCH_PERCENT = 10  # of them write what is there
+LIVE_KEYS = 150  # how many of the newest keys reads use at least
+LATE_MS = 500  # so long after the latest deadline keys are still read
+TTL_MS = (50, 1000)
+LONG_PERCENT = 10  # of the keys: they outlive the run
+LONG_TTL_MS = (1_000_000, 2_000_000)
+FINAL_KEYS = 60
+# Writes to a key that has the value `v`, which keep both the value and the time to live. Each has
+# one command, so that it does not stop halfway for a user who may not send another one.
+TOUCHES = {
+    "APPEND": "redis.call('APPEND', KEYS[1], '')",
+    "SETRANGE": "redis.call('SETRANGE', KEYS[1], 0, string.sub(v, 1, 1))",
+    "INCR": "if tostring(tonumber(v)) == v then "
+            "redis.call('INCRBY', KEYS[1], 1) redis.call('INCRBY', KEYS[1], -1) end",
+    "RENAME": "redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('RENAME', KEYS[2], KEYS[1])",
+}  # fmt: skip
+_TOUCH = "local v = redis.call('GET', KEYS[1]) if v then {} end return v"
+
+
+class SetsAndReads(msgspec.Struct, frozen=True):
+    """Sets, each of a new key with a random time to live, and reads of the newest keys, or of the
+    time that is left to them, or writes of what they have. `reach_ms`: how old keys must get until
+    they are sure to be gone. `touches`: the ways of these writes."""
+
+    reads_percent: int
+    touches: tuple[str, ...] = ()
+    count: int = 0
+    reach_ms: int = TTL_MS[1] + LATE_MS
+
+    def next(self, ctx: Context, /) -> Step:
+        if ctx.rng.randrange(100) < self.reads_percent:
+            of_age = self.count * self.reach_ms * 1_000_000 // max(1, ctx.time)
+            key = max(0, self.count - 1 - ctx.rng.randrange(max(LIVE_KEYS, of_age)))
+            drawn = ctx.rng.randrange(100)
+            if self.touches and drawn >= 100 - TOUCH_PERCENT:
+                how = self.touches[drawn % len(self.touches)]
+                return invocation(ctx, "touch", [key, None], how=how), self
+            f = "left" if drawn < LEFT_PERCENT else "read"
+            return invocation(ctx, f, [key, None]), self
+        long = ctx.rng.randrange(100) < LONG_PERCENT
+        value = [self.count, ctx.rng.randint(*(LONG_TTL_MS if long else TTL_MS))]
+        return invocation(ctx, "set", value), replace(self, count=self.count + 1)
+
+    def update(self, ctx: Context, op: Op, /) -> Generator:
+        return self
+
+
+class Ttl:
+    """Claims: sets, reads and expiries are linearizable; a key has its value from its set to its
+    deadline, as far as the clocks allow, and none after it, whatever else writes to it; it does not
+    reappear; the time that is left to it leads to that deadline."""
+
+    name = "ttl"
+    depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})
+    reads = frozenset({"read", "left"})
+    blind: frozenset[str] = frozenset()
+    protected: frozenset[str] = frozenset({"ttl"})
+    forms: Mapping[str, Form] = {"touch": "plain-script"}
+    minimum: Mapping[str, int] = {"set": 20, "read": 20}
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        self._options = options
+        self._values = options.values
+        self._acknowledged: list[int] = []
+
+    def generator(self) -> Generator:
+        # A deadline is certain within twice what the clocks may err.
+        reach_ms = TTL_MS[1] + 2 * self._options.clock_error_ms + LATE_MS
+        touches = () if self._options.exposes else tuple(TOUCHES)
+        return SetsAndReads(self._options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
+
+    def final(self) -> Generator | None:
+        """Read the newest keys whose set was acknowledged: for those absence is conclusive."""
+        return final_reads(sorted(self._acknowledged)[-FINAL_KEYS:])
+
+    def claims(self) -> dict[str, Checker]:
+        return {
+            "ttl": TimesToLive(),
+            "linearizable": LinearizableExpiry(),
+            **log_claims(self, self._options),
+        }
+
+    def _name(self, key: int) -> str:
+        return f"{self._options.prefix}x{key}"
+
+    def keys_of(self, op: Op) -> list[str]:
+        name = self._name(op.value[0])
+        return [name, beside(name)] if op.f == "touch" else [name]
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        name = self._name(key)
+        if op.f == "set":
+            stored = self._values.stored(key)
+            replies.ok("SET", await connection.call("SET", name, stored, "PX", value))
+            self._acknowledged.append(key)
+            return op.completed("ok")
+        if op.f == "touch":
+            script = _TOUCH.format(TOUCHES[op.how or "APPEND"])
+            # A replica executes it, too, if it finds nothing to write.
+            reply, role = await with_role(connection, "EVAL", script, 2, *self.keys_of(op))
+            return op.completed("ok", value=[key, self._values.number("EVAL", reply)], role=role)
+        if op.f == "left":
+            reply, role = await with_role(connection, "PTTL", name)
+            left = replies.integer("PTTL", reply, least=-2)
+            if left == -1:
+                raise WrongReply(
+                    "PTTL", left, "a remaining TTL, because every key was written with a TTL"
+                )
+            return op.completed("ok", value=[key, None if left == -2 else left], role=role)
+        reply, role = await with_role(connection, "GET", name)
+        return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
+
+    def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
+        """Return how often each way to write found a key that had not expired."""
+        return effects_by_way(recorded, "touch")
+
+    def wrote(self, op: Op) -> bool:
+        return op.f == "set"
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        key = op.value[0]
+        return [("SET", self._name(key), str(key))] if op.f == "set" else []
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        key, value = op.value
+        return [("SET", self._name(key), str(key))] if op.f != "set" and value is not None else []

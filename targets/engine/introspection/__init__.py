@@ -1,0 +1,1 @@
+"""Metadata of commands, for COMMAND DOCS, COMMAND INFO and ACLs."""

@@ -1,0 +1,116 @@
+"""Replies as values of Lua, and values of Lua as replies, in both versions of RESP.
+
+The rules are those of https://redis.io/docs/latest/develop/programmability/lua-api/.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from targets.engine.lua.interpreter import Interpreter
+from targets.engine.lua.libraries import Size
+from targets.engine.parsing import INT64
+from targets.engine.resp import (
+    BigNumber,
+    ByName,
+    Double,
+    Error,
+    Formatted,
+    Map,
+    Members,
+    NilArray,
+    Simple,
+    Verbatim,
+)
+
+DEPTH_MAX = 100  # of nested tables in a reply
+
+
+def to_lua(lua: Any, reply: Any, protocol: int) -> Any:
+    """Return a reply for a script. In RESP2 it must be as `to_resp2` returns it."""
+    kind = type(reply)
+    if kind is bytes or kind is int or kind is bool:
+        return reply
+    if reply is None or kind is NilArray:
+        return False if protocol == 2 else None
+    if kind is Simple:
+        return lua.table_from({b"ok": bytes(reply)})
+    if isinstance(reply, Error):
+        return lua.table_from({b"err": str(reply).encode("utf-8", "surrogateescape")})
+    if kind is Double or kind is Formatted:
+        return lua.table_from({b"double": float(reply)})
+    if kind is Map or kind is ByName:
+        fields = {to_lua(lua, name, 3): to_lua(lua, value, 3) for name, value in reply}
+        return lua.table_from({b"map": lua.table_from(fields)})
+    if kind is Members:
+        return lua.table_from({b"set": lua.table_from(dict.fromkeys(map(bytes, reply), True))})
+    if isinstance(reply, list | tuple):
+        return lua.table(*[to_lua(lua, each, protocol) for each in reply])
+    return bytes(reply)
+
+
+class Result:
+    """Converts what a script has returned. `protocol`: as the script has set it."""
+
+    def __init__(self, interpreter: Interpreter, protocol: int) -> None:
+        self._field, self._tables = interpreter.field, interpreter.tables
+        self._protocol = protocol
+        self._size = Size("ERR reply")
+
+    def of(self, value: Any, depth: int = DEPTH_MAX) -> Any:
+        """Return a reply; raises `Error` if it is too big."""
+        if isinstance(value, bool) and self._protocol == 3:
+            return value
+        if isinstance(value, bool) or value is None:
+            return 1 if value else None
+        if isinstance(value, int | float):
+            return _to_integer(value)
+        if isinstance(value, bytes):
+            self._size.add(len(value))
+            return value
+        if not self._tables.is_table(value):
+            return None
+        if depth == 0:
+            return Error("ERR reached lua stack limit")
+        special = self._special(value, depth - 1)
+        if special is not None:
+            return special
+        replies: list[Any] = []
+        while (each := self._field(value, len(replies) + 1)) is not None:
+            self._size.add()
+            replies.append(self.of(each, depth - 1))
+        return replies
+
+    def _special(self, table: Any, depth: int) -> Any:
+        """Return the reply for a table that stands for another type than an array, or None."""
+        field, tables = self._field, self._tables
+        if isinstance(found := field(table, b"err"), bytes):
+            return Error(found.decode("utf-8", "surrogateescape"))
+        if isinstance(found := field(table, b"ok"), bytes):
+            return Simple(found)
+        if type(found := field(table, b"double")) in (int, float):
+            return Double(found)
+        if isinstance(found := field(table, b"big_number"), bytes):
+            return BigNumber(self.of(found))
+        if tables.is_table(found := field(table, b"verbatim_string")):
+            form, text = field(found, b"format"), field(found, b"string")
+            if isinstance(form, bytes) and isinstance(text, bytes):
+                return Verbatim(b"%-3.3s:%s" % (form, self.of(text)))
+        if tables.is_table(found := field(table, b"map")):
+            return Map((self.of(k, depth), self.of(v, depth)) for k, v in self._pairs(found))
+        if tables.is_table(found := field(table, b"set")):
+            return Members(self.of(member, depth) for member, _ in self._pairs(found))
+        return None
+
+    def _pairs(self, table: Any) -> Any:
+        pairs = self._tables.pairs(table)
+        self._size.expect(len(pairs))
+        return pairs
+
+
+def _to_integer(value: float) -> int:
+    """Convert like a cast in C on x86: a number out of range becomes the smallest integer."""
+    if math.isnan(value) or not -INT64 <= value < INT64:
+        return -INT64
+    return int(value)

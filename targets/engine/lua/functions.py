@@ -1,0 +1,376 @@
+"""FUNCTION and FCALL: libraries of Lua functions, which are data like keys.
+
+A state has the code of each library, and the names and flags that it registers. The functions in
+Lua are made of the code when one is first called, in an interpreter of that state alone, as they
+may keep values from call to call.
+
+Each copy of a shard must take what its primary has taken. So the code is tried in a new
+interpreter, within the same bound of work. A client's code has bounds of time and memory, too,
+which are far below what a copy allows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from lupa import lua51
+
+from targets.engine.datatypes.keys import matches
+from targets.engine.execution import Call, Commands, add_container
+from targets.engine.lua.conversion import to_lua
+from targets.engine.lua.eval_commands import NOT_BUSY, RUNNING, arguments, first_line
+from targets.engine.lua.interpreter import SOURCE_BYTES_MAX, Interpreter, borrowed
+from targets.engine.lua.scripts import FLAGS, Run, Script, why
+from targets.engine.parsing import printable
+from targets.engine.protocol import NEVER_MS
+from targets.engine.resp import OK, Command, Error, Map, Members, Simple
+from targets.engine.serialization import rdb
+from targets.engine.table import counted_keys, wrong_words
+from targets.engine.values import Function, Library
+from targets.engine.version import REFERENCE, Version
+
+COMMANDS: Commands = Commands()
+
+IN_RDB: Final = 0xF5  # the opcode of a library
+LOAD_UNITS_MAX: Final = 1_000_000
+LOAD_NS_MAX: Final = 250_000_000  # of a client's command: less than a lease has to spare
+LOAD_BYTES_MAX: Final = 16 << 20
+TRIED_MAX: Final = 32
+_NAME: Final = re.compile(rb"\w+")
+_WRONG_NAME: Final = (
+    "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least "
+    "one character long"
+)
+_NAMED: Final = {  # the arguments of redis.register_function, and their types
+    b"function_name": "string", b"callback": "function", b"description": "string",
+    b"flags": "table",
+}  # fmt: skip
+Libraries = dict[bytes, Library]
+IsLate = Callable[[], bool]
+_tried: dict[bytes, Mapping[bytes, Function]] = {}  # what the last codes have registered
+
+
+class _Loading:
+    """A run of the code of a library; also its `Budget`. `bodies`: the functions in Lua."""
+
+    units = LOAD_UNITS_MAX
+
+    def __init__(
+        self, interpreter: Interpreter, code: bytes, version: Version, is_late: IsLate | None = None
+    ) -> None:
+        """Raises `Error`."""
+        self.functions: dict[bytes, Function] = {}
+        self.bodies: dict[bytes, Any] = {}
+        self._interpreter = interpreter
+        self._is_late = is_late
+        self._over = False
+        try:
+            body = interpreter.compiled(code[code.index(b"\n") :], b"user_function")
+        except Error as e:
+            raise Error(f"ERR Error compiling function: {e}") from None
+        done, raised = interpreter.register(body, version, self, self._note)
+        if self._over or not done:
+            text = "ERR FUNCTION LOAD timeout" if self._over else why(interpreter, raised)[0]
+            raise Error(f"ERR Error registering functions: {text}")
+        if not self.functions:
+            raise Error("ERR No functions registered")
+
+    def more(self) -> int:
+        self._over = True
+        return 0
+
+    def is_over(self) -> bool:
+        self._over = self._over or (self._is_late is not None and self._is_late())
+        return self._over
+
+    def _note(self, *given: Any) -> Any:
+        try:
+            self._add(self._named(*given) if len(given) == 1 else _positional(given))
+        except Error as e:
+            return to_lua(self._interpreter.lua, e, 2)
+        return None
+
+    def _named(self, table: Any) -> dict[bytes, Any]:
+        tables = self._interpreter.tables
+        if not tables.is_table(table):
+            raise Error(
+                "ERR calling redis.register_function with a single argument is only applicable to "
+                "Lua table (representing named arguments)."
+            )
+        named = {}
+        for name, value in tables.pairs(table):
+            if not isinstance(name, bytes) or name.lower() not in _NAMED:
+                raise Error("ERR unknown argument given to redis.register_function")
+            kind, word = _NAMED[name.lower()], name.lower().decode()
+            if kind == "table" != _kind(value):
+                raise Error(
+                    "ERR flags argument to redis.register_function must be a table representing "
+                    "function flags"
+                )
+            if kind != _kind(value):
+                raise Error(
+                    f"ERR {word} argument given to redis.register_function must be a {kind}"
+                )
+            named[name.lower()] = value
+        for name in (b"function_name", b"callback"):
+            if name not in named:
+                what = name.decode().replace("_", " ")
+                raise Error(f"ERR redis.register_function must get a {what} argument")
+        return named
+
+    def _add(self, named: Mapping[bytes, Any]) -> None:
+        name, table = named[b"function_name"], named.get(b"flags")
+        flags = [] if table is None else [f for _, f in self._interpreter.tables.pairs(table)]
+        if not all(isinstance(flag, bytes) and flag.lower() in FLAGS for flag in flags):
+            raise Error("ERR unknown flag given")
+        if not _NAME.fullmatch(name):
+            raise Error(_WRONG_NAME)
+        if name.lower() in self.functions:
+            raise Error("ERR Function already exists in the library")
+        ordered = tuple(flag for flag in FLAGS if flag in map(bytes.lower, flags))
+        self.functions[name.lower()] = Function(name, named.get(b"description"), ordered)
+        self.bodies[name.lower()] = named[b"callback"]
+
+
+def _kind(value: Any) -> str | None:
+    return "string" if isinstance(value, bytes) else lua51.lua_type(value)
+
+
+def _positional(given: tuple[Any, ...]) -> dict[bytes, Any]:
+    if len(given) != 2:
+        raise Error("ERR wrong number of arguments to redis.register_function")
+    if _kind(given[0]) != "string":
+        raise Error("ERR first argument to redis.register_function must be a string")
+    if _kind(given[1]) != "function":
+        raise Error("ERR second argument to redis.register_function must be a function")
+    return {b"function_name": given[0], b"callback": given[1]}
+
+
+def _name_of(code: bytes) -> bytes:
+    """Return the name in the first line of a library; raises `Error`."""
+    if not code.startswith(b"#!"):
+        raise Error("ERR Missing library metadata")
+    (engine, *options), _ = first_line(code, "ERR Invalid library metadata")
+    name = None
+    for option in options:
+        if not option.lower().startswith(b"name="):
+            raise Error(f"ERR Invalid metadata value given: {printable(option)}")
+        if name is not None:
+            raise Error("ERR Invalid metadata value, name argument was given multiple times")
+        name = option[5:]
+    if name is None:
+        raise Error("ERR Library name was not given")
+    if not _NAME.fullmatch(name):
+        raise Error(_WRONG_NAME)
+    if engine.lower() != b"#!lua":
+        raise Error(f"ERR Engine '{printable(engine[2:])}' not found")
+    return name
+
+
+def add(libraries: Libraries, code: bytes, is_late: IsLate | None, *, replace: bool) -> bytes:
+    """Add a library and return its name, or raise `Error` and change nothing. `is_late`: None if a
+    primary has taken it."""
+    if len(code) > SOURCE_BYTES_MAX:
+        raise Error(f"ERR a library has at most {SOURCE_BYTES_MAX} bytes")
+    name = _name_of(code)
+    if name in libraries and not replace:
+        raise Error(f"ERR Library '{name.decode()}' already exists")
+    functions = _tried.get(code)
+    if functions is None:
+        interpreter = Interpreter() if is_late is None else Interpreter(LOAD_BYTES_MAX)
+        functions = _Loading(interpreter, code, REFERENCE, is_late).functions
+        if len(_tried) == TRIED_MAX:
+            _tried.clear()
+        _tried[code] = functions
+    for function in functions.values():
+        other = library_of(libraries, function.name)
+        if other is not None and other.name != name:
+            raise Error(f"ERR Function {function.name.decode()} already exists")
+    libraries[name] = Library(name, code, functions)
+    return name
+
+
+def bodies_of(interpreter: Interpreter, code: bytes, version: Version) -> dict[bytes, Any]:
+    """Run the code of a library; return its Lua functions by lower-case name. Raises `Error`."""
+    _name_of(code)
+    return _Loading(interpreter, code, version).bodies
+
+
+def library_of(libraries: Libraries, function: bytes) -> Library | None:
+    name = function.lower()
+    return next((each for each in libraries.values() if name in each.functions), None)
+
+
+def encoded(libraries: Libraries) -> bytes:
+    """Return libraries as they are in an RDB file."""
+    return b"".join(bytes([IN_RDB]) + rdb.string(each.code) for each in libraries.values())
+
+
+# --- commands
+
+
+def _libraries(call: Call) -> Libraries:
+    call.functions = True
+    return call.state.libraries
+
+
+def _deadline(call: Call) -> IsLate | None:
+    if call.time_ms == NEVER_MS:
+        return None
+    clock = call.state.clock or int  # without a clock it is never late
+    end_ns = clock() + LOAD_NS_MAX
+    return lambda: clock() > end_ns
+
+
+def _call(call: Call, cmd: Command, *, read_only: bool) -> Any:
+    library, name = library_of(_libraries(call), cmd[1]), cmd[1].lower()
+    if library is None:
+        raise Error("ERR Function not found")
+    keys, argv = arguments(cmd, "ERR Bad number of keys provided")
+    function = library.functions[name]
+    with borrowed(call.state.interpreters) as interpreter:
+        bodies = interpreter.functions.get(library)
+        if bodies is None:
+            bodies = _Loading(interpreter, library.code, call.version).bodies
+            interpreter.functions[library] = bodies
+        script = Script(bodies.get(name), function.name, function.flags, is_function=True)
+        return Run(call, interpreter, script).reply(keys, argv, read_only=read_only)
+
+
+@COMMANDS.command("FCALL", -3, RUNNING, movable=counted_keys(2))
+def _fcall(call: Call, cmd: Command) -> Any:
+    return _call(call, cmd, read_only=False)
+
+
+@COMMANDS.command("FCALL_RO", -3, "readonly " + RUNNING, movable=counted_keys(2))
+def _fcall_ro(call: Call, cmd: Command) -> Any:
+    return _call(call, cmd, read_only=True)
+
+
+add_container(COMMANDS, "FUNCTION")
+
+
+@COMMANDS.command("FUNCTION|LOAD", -3, "write denyoom noscript")
+def _load(call: Call, cmd: Command) -> Any:
+    for word in cmd[2:-1]:
+        if word.upper() != b"REPLACE":
+            raise Error(f"ERR Unknown option given: {printable(word)}")
+    try:
+        name = add(_libraries(call), cmd[-1], _deadline(call), replace=len(cmd) > 3)
+    except Error as e:
+        api = "server" if call.version.kind == "valkey" else "redis"
+        raise Error(str(e).replace("redis.register_", f"{api}.register_")) from None
+    call.instead(cmd)
+    return name
+
+
+@COMMANDS.command("FUNCTION|DELETE", 3, "write noscript")
+def _delete(call: Call, cmd: Command) -> Any:
+    if _libraries(call).pop(cmd[2], None) is None:
+        raise Error("ERR Library not found")
+    call.instead(cmd)
+    return OK
+
+
+@COMMANDS.command("FUNCTION|FLUSH", -2, "write noscript")
+def _flush(call: Call, cmd: Command) -> Any:
+    if len(cmd) > 3:
+        raise wrong_words(cmd)
+    if len(cmd) == 3 and cmd[2].upper() not in (b"SYNC", b"ASYNC"):
+        raise Error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+    _libraries(call).clear()
+    call.instead(cmd)
+    return OK
+
+
+@COMMANDS.command("FUNCTION|DUMP", 2, "noscript")
+def _dump(call: Call, cmd: Command) -> Any:
+    return rdb.sealed(encoded(_libraries(call)))
+
+
+@COMMANDS.command("FUNCTION|RESTORE", -3, "write denyoom noscript")
+def _restore(call: Call, cmd: Command) -> Any:
+    if len(cmd) > 4:
+        raise wrong_words(cmd)
+    policy = cmd[3].upper() if len(cmd) == 4 else b"APPEND"
+    if policy not in (b"APPEND", b"REPLACE", b"FLUSH"):
+        raise Error(
+            "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
+        )
+    codes, libraries = _restored(cmd[2]), _libraries(call)
+    names = [_name_of(code) for code in codes]
+    taken = next((name for name in names if name in libraries), None)
+    if taken is not None and policy == b"APPEND":
+        raise Error(f"ERR Library {taken.decode()} already exists")
+    after = {n: its for n, its in libraries.items() if policy != b"FLUSH" and n not in names}
+    is_late = _deadline(call)
+    for code in codes:
+        add(after, code, is_late, replace=False)
+    call.state.libraries = after
+    call.instead(cmd)
+    return OK
+
+
+def _restored(payload: bytes) -> list[bytes]:
+    """Return the code of each library in what FUNCTION DUMP has returned."""
+    if not rdb.is_dump(payload):
+        raise Error("ERR DUMP payload version or checksum are wrong")
+    source, codes = rdb.Reader(payload[:-10]), []
+    try:
+        while source.at < len(payload) - 10:
+            if source.byte() != IN_RDB:
+                raise Error("ERR given type is not a function")
+            codes.append(source.string())
+    except rdb.Malformed:
+        raise Error("ERR Failed loading library payload") from None
+    return codes
+
+
+@COMMANDS.command("FUNCTION|LIST", -2, "noscript")
+def _list(call: Call, cmd: Command) -> Any:
+    words, with_code, pattern = list(cmd[2:]), False, None
+    while words:
+        word = words.pop(0)
+        if word.upper() == b"WITHCODE" and not with_code:
+            with_code = True
+        elif word.upper() != b"LIBRARYNAME" or pattern is not None:
+            raise Error(f"ERR Unknown argument {printable(word)}")
+        elif not words:
+            raise Error("ERR library name argument was not given")
+        else:
+            pattern = words.pop(0).lower()
+    return [
+        _described(library, with_code=with_code)
+        for name, library in _libraries(call).items()
+        if pattern is None or matches(name.lower(), pattern)
+    ]
+
+
+def _described(library: Library, *, with_code: bool) -> Map:
+    functions = [
+        Map([(b"name", name), (b"description", text), (b"flags", Members(map(Simple, flags)))])
+        for name, text, flags in library.functions.values()
+    ]
+    made = Map([(b"library_name", library.name), (b"engine", b"LUA"), (b"functions", functions)])
+    if with_code:
+        made.append((b"library_code", library.code))
+    return made
+
+
+def statistics(libraries: int, functions: int, running: Map | None = None) -> Map:
+    """Return the reply to FUNCTION STATS."""
+    counts = Map([(b"libraries_count", libraries), (b"functions_count", functions)])
+    return Map([(b"running_script", running), (b"engines", Map([(b"LUA", counts)]))])
+
+
+@COMMANDS.command("FUNCTION|STATS", 2, "noscript allow_busy")
+def _stats(call: Call, cmd: Command) -> Any:
+    libraries = _libraries(call).values()
+    return statistics(len(libraries), sum(len(each.functions) for each in libraries))
+
+
+@COMMANDS.command("FUNCTION|KILL", 2, "noscript allow_busy")
+def _kill(call: Call, cmd: Command) -> Any:
+    raise Error(NOT_BUSY)

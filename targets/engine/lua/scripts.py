@@ -1,0 +1,211 @@
+"""A run of a script or a function: the commands that it calls, its flags, and how long it may take.
+
+It fails when it has taken UNITS_MAX units of work or SECONDS_MAX seconds, unless its server can do
+other things meanwhile: then it pauses after every PAUSE_UNITS, and the server decides when it ends.
+Random numbers come from the call's generator.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Sequence
+from typing import Any, Final, NamedTuple
+
+from targets.engine.execution import Call
+from targets.engine.lua.conversion import Result, to_lua
+from targets.engine.lua.interpreter import Interpreter
+from targets.engine.resp import Command, Error, to_resp2
+from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
+
+UNITS_MAX = 10_000_000
+SECONDS_MAX = 4.0
+PAUSE_UNITS = 100_000
+PAUSE_NS = 10_000_000  # as commands take time and few units
+FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
+
+READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
+_NO_TEXT = Error("ERR Lua redis lib command arguments must be strings or integers")
+_OF_VALKEY_8: Final = {
+    str(_NO_TEXT): "ERR Command arguments must be strings or integers",
+    str(UNKNOWN_IN_SCRIPT): "ERR Unknown command called from script",
+    str(WRONG_NUMBER_IN_SCRIPT): "ERR Wrong number of args calling command from script",
+}
+
+
+class Script(NamedTuple):
+    """`body`: its function in Lua. `name`: a SHA-1, or that of a function. `flags`: None for a
+    script without a `#!` line, which may do anything."""
+
+    body: Any
+    name: bytes
+    flags: Collection[bytes] | None
+    is_function: bool
+
+
+def may_write(flags: Collection[bytes] | None) -> bool:
+    return flags is None or b"no-writes" not in flags
+
+
+def why(interpreter: Interpreter, raised: Any) -> tuple[str, str | None]:
+    """Return the text of an error that Lua code has raised, and its place if that is known."""
+    if not interpreter.tables.is_table(raised):
+        lacks = b"not enough memory" in raised
+        return "ERR not enough memory" if lacks else f"ERR {raised!r}", ""
+    text, at = interpreter.field(raised, b"err"), interpreter.field(raised, b"at")
+    return (
+        text.decode("utf-8", "surrogateescape") if isinstance(text, bytes) else "ERR unknown error",
+        at.decode("utf-8", "replace") if isinstance(at, bytes) else None,
+    )
+
+
+class Run:
+    """One run; also its `Budget`."""
+
+    def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
+        self._call, self._interpreter, self._script = call, interpreter, script
+        self._caller = caller = call.context.caller
+        self._pauses = caller is not None and caller.pauses
+        self.units = PAUSE_UNITS if self._pauses else UNITS_MAX
+        self._clock = clock = call.state.clock
+        self._since_ns = 0 if clock is None else clock()  # the beginning, or the last pause
+        self._before = len(call.effects)
+        self._ended: Error | None = None
+        self._wrote = False  # more than the deletions of expired keys
+        self._protocol = 2
+        self._rng = call.context.rng
+
+    def reply(self, keys: Sequence[bytes], argv: Sequence[bytes], *, read_only: bool) -> Any:
+        """Run the script and return its reply; raises `Error`. Its effects are added to the call's,
+        wrapped in MULTI and EXEC if there are several."""
+        call, script, lua = self._call, self._script, self._interpreter.lua
+        self._check_flags(read_only=read_only)
+        deny, may_block = call.deny, call.context.may_block
+        call.in_script, call.context.may_block = True, False
+        if read_only or not may_write(script.flags):
+            call.deny = deny or READ_ONLY
+        try:
+            given = lua.table(*keys), lua.table(*argv), script.is_function
+            done, result = self._interpreter.run(
+                script.body, call.version, self, given, self._command, self._ask
+            )
+            if not done or self._ended is not None:
+                raise self._failure(result)
+            return Result(self._interpreter, self._protocol).of(result)
+        finally:
+            call.deny, call.in_script, call.context.may_block = deny, False, may_block
+            effects = call.effects[self._before :]
+            if len(effects) > 1:
+                call.effects[self._before :] = [(b"MULTI",), *effects, (b"EXEC",)]
+
+    def _check_flags(self, *, read_only: bool) -> None:
+        flags, call = self._script.flags, self._call
+        if flags is None:
+            return
+        if b"no-cluster" in flags and call.state.sharded:
+            raise Error("ERR Can not run script on cluster, 'no-cluster' flag is set.")
+        if may_write(flags) and read_only:
+            raise Error("ERR Can not execute a script with write flag using *_ro command.")
+        if may_write(flags) and call.deny is not None:
+            raise call.deny
+
+    def _failure(self, raised: Any) -> Error:
+        script = self._script
+        if self._ended is not None:
+            return self._ended
+        text, at = why(self._interpreter, raised)
+        if at is None:  # after a tail call the line is unknown
+            at = "user_function:1" if script.is_function else "user_script:1"
+        name = script.name.decode("utf-8", "surrogateescape")
+        return Error(f"{text} script: {name}, on @{at}." if at else text)
+
+    # --- the budget
+
+    def more(self) -> int:
+        if self._ended is not None:
+            return 0
+        if self._caller is None or not self._pauses:
+            self._ended = Error("ERR script ran for too long")
+            return 0
+        try:
+            self._caller.pause(wrote=self._wrote)
+        except Error as e:
+            self._ended = e
+        self._since_ns = 0 if self._clock is None else self._clock()
+        return PAUSE_UNITS
+
+    def is_over(self) -> bool:
+        most_ns = PAUSE_NS if self._pauses else SECONDS_MAX * 1e9
+        if self._clock is not None and self._clock() - self._since_ns > most_ns:
+            self.more()
+        return self._ended is not None
+
+    # --- what the script calls
+
+    def _command(self, table: Any) -> Any:
+        call, flags, words = self._call, self._script.flags, tuple(table.values())
+        try:
+            if self._ended is not None:
+                raise self._ended
+            self._check_words(words)
+            if self._caller is None:
+                reply = self._execute(words)
+            else:
+                one_slot = flags is not None and b"allow-cross-slot-keys" not in flags
+                grows = self._wrote or b"allow-oom" in (flags or ())
+                reply = self._caller.call(words, self._execute, one_slot=one_slot, may_grow=grows)
+        except Error as e:
+            reply = e
+        if isinstance(reply, Error) and call.version.since(valkey=(8, 0)):
+            reply = Error(_OF_VALKEY_8.get(str(reply), str(reply)))
+        if self._protocol == 2:
+            reply = to_resp2(reply, shortest=call.version.since((7, 2), (7, 2)))
+        return to_lua(self._interpreter.lua, reply, self._protocol)
+
+    @staticmethod
+    def _check_words(words: Sequence[Any]) -> None:
+        if not words:
+            raise Error("ERR Please specify at least one argument for this redis lib call")
+        if False in words:
+            raise _NO_TEXT
+
+    def _execute(self, command: Command) -> Any:
+        call, local = self._call, self._call.context.local
+        spec = None if local is None else find(call.table, command)
+        if local and spec and spec.fits(command) and not all(map(local, spec.keys_of(command))):
+            return Error("ERR Script attempted to access a non local key in a cluster node")
+        before = len(call.effects)
+        reply = call.run(command)
+        if len(call.effects) > before and not self._wrote:
+            spec = find(call.table, command)
+            self._wrote = spec is not None and "readonly" not in spec.flags
+        return reply
+
+    def _ask(self, table: Any) -> Any:
+        what, *words = table.values()
+        try:
+            return self._answer(what, tuple(words))
+        except Error as e:
+            return to_lua(self._interpreter.lua, e, 2)
+
+    def _answer(self, what: bytes, words: Command) -> Any:
+        match what:
+            case b"random":
+                return self._rng.getrandbits(53) / 2**53
+            case b"seed":
+                self._rng = random.Random(words[0])
+            case b"clock":
+                return 0.0 if self._clock is None else self._clock() / 1e9
+            case b"setresp":
+                if words not in ((b"2",), (b"3",)):
+                    raise Error("ERR RESP version must be 2 or 3.")
+                self._protocol = int(words[0])
+            case b"set_repl":  # and all effects are logged, or a failover would lose them
+                if words not in ((b"0",), (b"1",), (b"2",), (b"3",)):
+                    raise Error(
+                        "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or "
+                        "REPL_NONE."
+                    )
+            case b"may":
+                self._check_words(words)
+                return self._caller is None or self._caller.may(words)
+        return None

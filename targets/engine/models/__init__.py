@@ -1,0 +1,1 @@
+"""The engine as a model of Redis, with which checkers predict replies."""

@@ -1,0 +1,79 @@
+"""What the models of the `commands` workload and of applications have in common."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Hashable, Iterable, Sequence
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, Self
+
+from harness.models.base import INCONSISTENT
+from targets.engine.frozen import Deadline
+from targets.engine.models.replies import reply_of
+from targets.engine.resp import to_resp2
+from targets.engine.version import Version, names_version, version_named
+
+MAX_CACHED_STEPS: Final = 100_000
+WATCH: Final = "WATCH"
+UNUSED_RNG: Final = random.Random(0)  # the engine needs one, but no verdict depends on its values
+
+
+class AnyOf(NamedTuple):
+    """Several possible states, after a choice of the server that no reply has revealed."""
+
+    states: frozenset[Hashable]
+
+
+def alternatives(state: Any) -> Iterable[Any]:
+    """Return the single states that a state stands for."""
+    return state.states if isinstance(state, AnyOf) else (state,)
+
+
+def any_of(states: Iterable[Any]) -> Any:
+    """Return one state that stands for all these states, except those that are INCONSISTENT."""
+    found: set[Any] = set()
+    for state in states:
+        found.update(alternatives(state))
+    found.discard(INCONSISTENT)
+    if len(found) < 2:
+        return found.pop() if found else INCONSISTENT
+    return AnyOf(frozenset(found))
+
+
+def recorded_reply(words: Sequence[Any], reply: Any, *, shortest: bool) -> Any:
+    """Return a reply of the engine as a history stores it. `shortest`: see `to_resp2`."""
+    if isinstance(reply, Deadline):
+        reply = int(reply)
+    return reply_of(words, to_resp2(reply, shortest=shortest))
+
+
+class EngineModel:
+    """A model whose steps the command engine executes, as one version of a server does.
+
+    Attributes:
+        is_engine: Whether the server itself is built on this engine.
+    """
+
+    recurs = True
+    cost = 50
+    is_engine = False
+
+    def __init__(self, version: Version) -> None:
+        self.step = lru_cache(MAX_CACHED_STEPS)(self._step_all)  # a search repeats the same steps
+        self.version = version
+
+    @classmethod
+    def of(cls, server: str) -> Self:
+        """Return the model of a server, given its name and version, such as `Valkey 9.1.2`."""
+        model = cls(version_named(server))
+        model.is_engine = bool(server) and not names_version(server)
+        return model
+
+    def _step_all(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        if isinstance(state, AnyOf):
+            return any_of(self.step(each, f, value, known) for each in state.states)
+        return self._step(state, f, value, known)
+
+    def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        """Return the state after an operation in a single state, or INCONSISTENT."""
+        raise NotImplementedError

@@ -1,0 +1,62 @@
+"""The commands that the model of an application knows, and the rules that it has for some of them.
+
+These are the engine's commands and a few that only this model follows. Other workloads and the
+reference use `commands_of`, and so never generate or execute the additional commands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from typing import Any, Final
+
+from targets.engine.commands import commands_of
+from targets.engine.execution import Call, Commands
+from targets.engine.models import arrays, vectors
+from targets.engine.models.choices import CHOICE_RULES
+from targets.engine.models.expiry import EXPIRY_RULES
+from targets.engine.models.options import OPTION_RULES
+from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.streams import STREAM_RULES
+from targets.engine.resp import BadSyntax, Command
+from targets.engine.table import ONE, merged
+from targets.engine.version import Version
+
+# Commands on one key that the engine cannot execute: (name, arity, flags, first Redis version).
+# A read is accepted unchecked and changes nothing. A write has a rule.
+_DECLARED: Final = (
+    *((name, -2, "readonly", (8, 0)) for name in ("VDIM", "VINFO", "VLINKS", "VRANDMEMBER")),
+    ("VSIM", -4, "readonly", (8, 0)),
+    *((name, -2, "readonly", (8, 8)) for name in ("ARGREP", "ARINFO", "ARLASTITEMS", "AROP")),
+    ("DIGEST", 2, "readonly", (8, 4)),
+    ("XCFGSET", -2, "write", (8, 6)),
+    ("XIDMPRECORD", 5, "write", (8, 6)),
+)
+
+
+def _not_executed(call: Call, cmd: Command) -> Any:
+    raise BadSyntax
+
+
+@lru_cache
+def modelled_commands(version: Version) -> Commands:
+    """Return the commands that the model knows of a server version."""
+    declared: Commands = Commands()
+    for name, arity, flags, since in _DECLARED:
+        if version.since(since):
+            declared.command(name, arity, flags, ONE)(_not_executed)
+    # These three are executed by `model_transfers`.
+    declared.command("MOVE", 3, "write", ONE)(_not_executed)
+    declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_not_executed)
+    declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_not_executed)
+    types = ((vectors.COMMANDS, (8, 0)), (arrays.COMMANDS, (8, 8)))
+    return merged([commands_of(version), declared, *(c for c, v in types if version.since(v))])
+
+
+COMMAND_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **CHOICE_RULES,
+    **OPTION_RULES,
+    **EXPIRY_RULES,
+    **STREAM_RULES,
+    **vectors.VECTOR_RULES,
+}

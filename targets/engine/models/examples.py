@@ -1,0 +1,63 @@
+"""Values of every type, in which the model of commands looks what these may reply."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from targets.engine.datatypes import streams
+from targets.engine.values import FIRST_ID, Group, Hash, Pending, Set, SortedSet, Stream, Value
+
+PENDING_MS: Final = 1_700_000_000_000  # when entries of streams were delivered
+# What examples contain: texts that workloads use, too, so that commands find them.
+_GROUPS: Final = (b"g", b"h", b"i")
+MEMBERS: Final = (b"a", b"b", b"c", b"1", b"2", b"", b"3.5")
+
+
+def example_values(members: Sequence[bytes]) -> Iterator[Value]:
+    """Yield values of every type, new ones each time, as commands change them."""
+    yield from (b"1", b"a", b"9223372036854775807", b"3.5")
+    yield deque(members)
+    yield deque(reversed(members))
+    yield Set(dict.fromkeys(members))
+    for word in (b"1", b"a", b"9223372036854775807", b"3.5"):
+        yield Hash(dict.fromkeys(members, word))
+    made = SortedSet()
+    for i, member in enumerate(members):
+        made.set(member, 3479099956230698.0 + i)
+    yield made
+    other = SortedSet()
+    other.set(b"other", 1.0)
+    yield other
+    for groups in ((), _GROUPS):
+        stream = Stream()
+        for name in groups:
+            stream.groups[name] = Group(FIRST_ID, 0)
+        yield stream
+    full = Stream()
+    for i in range(1, 6):
+        streams.append(full, (i, 1), (b"a", b"1"))
+    for name in (*_GROUPS, b"a"):
+        full.groups[name] = Group((5, 1), 5)
+        for entry_id in full.entries:
+            full.groups[name].pending[entry_id] = Pending(b"alice", PENDING_MS, 1)
+        full.groups[name].consumers[b"alice"] = PENDING_MS
+    yield full
+
+
+def more_values(members: Sequence[bytes]) -> Iterator[Value]:
+    """Yield values that only replies, not syntax, depend on."""
+    yield from members
+    for member in members:
+        yield deque([member] * 12)
+    for cached in (b"\0", b"\x80"):  # a HyperLogLog with something appended
+        yield b"HYLL\x01" + bytes(10) + cached + b"\x7f\xff" + b"a"
+    waiting = Stream()
+    for name in _GROUPS:
+        waiting.groups[name] = Group(FIRST_ID, 0)
+    streams.append(waiting, (1, 1), (b"a", b"1"))
+    yield waiting
+    late = Stream()
+    streams.append(late, (1 << 63, 1), (b"a", b"1"))
+    yield late

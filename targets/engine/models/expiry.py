@@ -1,0 +1,271 @@
+"""Rules for the TTLs of keys and hash fields in the model of an application.
+
+An expiry time is an interval (`Deadline`), because a command takes effect somewhere between its
+call and its reply. Where a condition such as GT may go either way, the reply decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from targets.engine.datatypes.hashes import forget
+from targets.engine.frozen import Deadline
+from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
+from targets.engine.models.replies import COUNTING, counts_time, is_error
+from targets.engine.parsing import integer
+from targets.engine.resp import Error
+from targets.engine.values import Hash, Value
+
+_CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})
+_SETTING: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
+# Commands whose effect on a field is the same whether or not the field has expired.
+_OVERWRITING: Final = frozenset({"HDEL", "HGETDEL", "HMSET", "HSET"})
+_DELETING: Final = frozenset({"DEL", "UNLINK"})
+# Commands that may treat an expired field as present until it is reclaimed, as in Redis 8.8.
+_MAY_REVIVE: Final = frozenset({"HPERSIST", "HSETEX", *(f"H{name}" for name in _SETTING)})
+_FIELD_EXPIRY: Final = "the expiry of hash fields"  # a reason for an unknown key
+_LISTING: Final = frozenset({"HGETALL", "HKEYS", "HLEN", "HVALS"})
+
+
+def _bounds(end: int) -> tuple[int, int]:
+    return (end.earliest if isinstance(end, Deadline) else end), int(end)
+
+
+def _new_expiry(keyspace: Keyspace, sent: Sent) -> tuple[int, int]:
+    """Return the bounds of the expiry time that EXPIRE, HEXPIRE or a relative sets."""
+    name = sent.entry.name.removeprefix("H")
+    given = integer(sent.command[2]) * (1 if name.startswith("P") else 1000)
+    if name.endswith("AT"):
+        return given, given
+    start = sent.called + given
+    return start - keyspace.slack_ms, start + sent.lasted + keyspace.slack_ms
+
+
+def _outcomes(conditions: set[bytes], end: int | None, new: tuple[int, int]) -> set[bool]:
+    """Return the possible results of the conditions for replacing an expiry time."""
+    if end is None:
+        return {conditions <= {b"NX", b"LT"}}
+    earliest, latest = _bounds(end)
+    if latest >= NEVER_MS and conditions:
+        return {True, False}
+    if b"GT" in conditions:
+        return {new[1] > earliest, new[0] > latest}
+    if b"LT" in conditions:
+        return {new[0] < latest, new[1] < earliest}
+    return {b"NX" not in conditions}
+
+
+def _expire(keyspace: Keyspace, sent: Sent) -> bool:
+    key, conditions = sent.keys[0], {word.upper() for word in sent.command[3:]}
+    end = keyspace.state.expires.get(key)
+    if end is None or not conditions or not conditions <= _CONDITIONS:
+        return keyspace.check(sent)
+    try:
+        new = _new_expiry(keyspace, sent)
+    except Error:
+        return keyspace.skip(sent)
+    possible = _outcomes(conditions, end, new)
+    if not sent.known and len(possible) > 1:
+        earliest, latest = _bounds(end)
+        keyspace.state.expires[key] = Deadline.of(min(earliest, new[0]), max(latest, new[1]))
+        keyspace.wrote(sent.keys, 0, sent.keys)
+        return True
+    if sent.known and sent.seen not in possible:
+        return False
+    applied = sent.seen if sent.known else True in possible
+    return not applied or keyspace.check(sent._replace(command=sent.command[:3]))
+
+
+def _about_ttl(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute TTL, PERSIST or a relative. Its reply is open if the key may have no TTL."""
+    if keyspace.state.expires.get(sent.keys[0], 0) < NEVER_MS:
+        return keyspace.check(sent)
+    return keyspace.check(sent._replace(known=False), may_change_nothing=True)
+
+
+def _getex(keyspace: Keyspace, sent: Sent) -> bool:
+    is_open = keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS
+    return keyspace.check(sent, may_change_nothing=is_open)
+
+
+def _increx(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute INCREX. With BYFLOAT, the increment in the reply has rounding errors."""
+    words = {word.upper() for word in sent.command[2:]}
+    if b"ENX" in words and keyspace.state.expires.get(sent.keys[0], 0) >= NEVER_MS:
+        return keyspace.skip(sent)
+    if b"BYFLOAT" not in words:
+        return keyspace.check(sent)
+    return keyspace.check(
+        sent, lambda expected, seen: type(seen) is tuple and expected[:1] == seen[:1]
+    )
+
+
+# --- hash fields
+
+
+def _fields_at(sent: Sent, start: int) -> int:
+    """Return the index of the word FIELDS; the number of words if there is none."""
+    command = sent.command
+    return next(
+        (i for i in range(start, len(command)) if command[i].upper() == b"FIELDS"), len(command)
+    )
+
+
+def _expire_fields(keyspace: Keyspace, sent: Sent) -> bool:
+    command, at = sent.command, _fields_at(sent, 3)
+    value, fields = keyspace.state.values.get(sent.keys[0]), command[at + 2 :]
+    conditions = {word.upper() for word in command[3:at]}
+    if type(value) is not Hash or is_error(sent.seen):
+        return keyspace.check(sent)
+    try:
+        new = _new_expiry(keyspace, sent)
+        plain = integer(b"".join(command[at + 1 : at + 2])) == len(fields)
+    except Error:
+        plain = False
+    if not plain or not conditions <= _CONDITIONS:
+        return keyspace.skip(sent)
+    replies = sent.seen if sent.known else (None,) * len(fields)
+    if type(replies) is not tuple or len(replies) != len(fields):
+        return False
+    if len(set(fields)) < len(fields):  # each occurrence sees the effect of the earlier ones
+        return all(
+            keyspace.follow(
+                sent._replace(command=(*command[:at], b"FIELDS", b"1", field), seen=(reply,))
+            )
+            for field, reply in zip(fields, replies, strict=True)
+        )
+    applied = []
+    for field, reply in zip(fields, replies, strict=True):
+        possible = _outcomes(conditions, value.ends.get(field), new) if field in value else set()
+        if not sent.known and len(possible) > 1:
+            return keyspace.skip(sent)
+        # 1 means that the TTL was set, 2 that the field was deleted at once.
+        allowed = {n for met in possible for n in ((1, 2) if met else (0,))} or {-2}
+        if sent.known and reply not in allowed:
+            return False
+        if reply in (1, 2) or (not sent.known and True in possible):
+            applied.append(field)
+    exact = (*command[:3], b"FIELDS", b"%d" % len(applied), *applied)
+    return not applied or keyspace.check(sent._replace(command=exact, known=False))
+
+
+def _field_ttls(keyspace: Keyspace, sent: Sent) -> bool:
+    value, name = keyspace.state.values.get(sent.keys[0]), sent.entry.name[1:]
+    ends = value.ends if type(value) is Hash else {}
+
+    def agrees(field: bytes, expected: int, seen: Any) -> bool:
+        earliest, latest = _bounds(ends.get(field, 0))
+        if _is_due(ends.get(field), sent):
+            return True
+        return counts_time(name, int(expected), seen, latest - earliest + sent.lasted)
+
+    def matches(expected: Any, seen: Any) -> bool:
+        if type(seen) is not tuple or len(seen) != len(expected):
+            return False
+        return all(map(agrees, sent.command[4:], expected, seen))
+
+    return keyspace.check(sent, matches)
+
+
+def _unless_valkey_9_0(rule: Callable[[Keyspace, Sent], bool]) -> Callable[[Keyspace, Sent], bool]:
+    """Wrap a rule for a command in which the patch releases of Valkey 9.0 differ."""
+
+    def run(keyspace: Keyspace, sent: Sent) -> bool:
+        differs = keyspace.state.version == ("valkey", (9, 0))
+        return keyspace.skip(sent) if differs else rule(keyspace, sent)
+
+    return run
+
+
+def _is_due(end: int | None, sent: Sent) -> bool:
+    """Return whether an expiry time may have passed when a command was executed."""
+    return end is not None and _bounds(end)[0] <= sent.called + sent.lasted
+
+
+def has_due_fields(value: Value | None, sent: Sent) -> bool:
+    """Return whether a value is a hash with fields that have, or may have, expired."""
+    if type(value) is not Hash:
+        return False
+    ends = value.ends
+    return value.lapsed or (bool(ends) and any(_is_due(end, sent) for end in ends.values()))
+
+
+def run_with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute a command on hashes of which some fields have, or may have, expired.
+
+    Servers reclaim expired fields lazily. Until then HLEN, HSET and HDEL may count them, and a
+    hash that has no other fields may still exist.
+    """
+    right = _with_due_fields(keyspace, sent)
+    key = sent.keys[0]
+    if right and sent.entry.name[0] == "H" and sent.entry.write and key not in keyspace.state:
+        keyspace.forget({key} - keyspace.unknown, _FIELD_EXPIRY)  # it deleted the last live field
+    return right
+
+
+def _with_due_fields(keyspace: Keyspace, sent: Sent) -> bool:
+    name, values = sent.entry.name, keyspace.state.values
+    due: set[bytes] = set()
+    may_be_absent = False
+    for key in sent.keys:
+        if type(value := values.get(key)) is not Hash:
+            continue
+        for field in [field for field, end in value.ends.items() if end <= sent.called]:
+            forget(value, field)
+            value.lapsed = True
+            keyspace.written.add(key)
+        own = {field for field, end in value.ends.items() if _is_due(end, sent)}
+        due |= own
+        if not value:
+            keyspace.forget([key], _FIELD_EXPIRY)
+        elif len(own) == len(value):
+            may_be_absent = True
+    if not keyspace.unknown.isdisjoint(sent.keys):
+        return keyspace.follow(sent)
+    names_due = not due.isdisjoint(sent.command[2:])
+    # The key's own TTL would have vanished with its last field.
+    converges = name in _OVERWRITING and sent.keys[0] not in keyspace.state.expires
+    if may_be_absent and not converges and name not in _DELETING:
+        return keyspace.skip(sent)
+    if name in _DELETING or name in ("HDEL", "HSET") or (name in _OVERWRITING and names_due):
+        return keyspace.check(sent, lambda expected, seen: True, may_change_nothing=True)
+    if name in _LISTING:
+        return _listing(keyspace, sent, due)
+    if name[1:] not in COUNTING and names_due:
+        return keyspace.skip(sent)
+    if name not in _MAY_REVIVE:
+        return keyspace.follow(sent)
+    return (sent.known and keyspace.follow(sent)) or keyspace.skip(sent)
+
+
+def _listing(keyspace: Keyspace, sent: Sent, due: set[bytes]) -> bool:
+    """Check a read of a whole hash, apart from the fields that may have expired."""
+
+    def matches(expected: Any, seen: Any) -> bool:
+        if sent.entry.name == "HLEN":
+            return type(seen) is int and seen >= expected - len(due)
+        if not due or sent.entry.name != "HGETALL":
+            return bool(due) or expected == seen
+        if type(seen) is not tuple:
+            return False
+        optional = set(keyspace.shown(("HKEYS",), list(due)))
+        held, shown = (set(zip(each[::2], each[1::2], strict=False)) for each in (expected, seen))
+        return shown <= held and all(field in optional for field, _ in held - shown)
+
+    return keyspace.check(sent, matches)
+
+
+def _plain(keyspace: Keyspace, sent: Sent) -> bool:
+    return keyspace.check(sent)
+
+
+EXPIRY_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **dict.fromkeys(_SETTING, _expire),
+    **dict.fromkeys(("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "PERSIST"), _about_ttl),
+    "GETEX": _getex,
+    "INCREX": _increx,
+    **{f"H{name}": _unless_valkey_9_0(_expire_fields) for name in _SETTING},
+    **{name: _unless_valkey_9_0(_field_ttls) for name in COUNTING if name.startswith("H")},
+    **dict.fromkeys(("HPERSIST", "HSETEX", "HGETEX"), _unless_valkey_9_0(_plain)),
+}

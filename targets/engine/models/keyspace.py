@@ -1,0 +1,393 @@
+"""Keys as far as the commands of an application tell, changed in place.
+
+A search for linearizations goes back to earlier states, so `CommandModel` copies what a command
+changes, and hashes it. Most histories need no search: here a command costs what it costs a server,
+however long its list is. The search executes its steps in such a keyspace, too, of copies, so that
+both know the same rules.
+
+What a server may choose, and what nobody saw, is not guessed: then a key is `unknown`, which every
+reply fits, until a command fixes it whole. So are keys that may have had a value before the
+recording began, and those that a command changes which this engine lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from targets.engine.execution import Call
+from targets.engine.frozen import Deadline, copied
+from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
+from targets.engine.models.changes import unnoticed
+from targets.engine.models.choices import (
+    destinations,
+    rejects_arguments,
+)
+from targets.engine.models.commands import COMMAND_RULES, modelled_commands
+from targets.engine.models.expiry import has_due_fields, run_with_due_fields
+from targets.engine.models.listings import LISTINGS, differences
+from targets.engine.models.protocol import NEVER_MS, Sent
+from targets.engine.models.replies import (
+    COUNTING,
+    agrees,
+    is_error,
+)
+from targets.engine.models.streams import is_refused_in_script
+from targets.engine.models.unknown_keys import run_on_unknown_keys
+from targets.engine.protocol import Context
+from targets.engine.resp import Command, Error
+from targets.engine.state import State
+from targets.engine.table import find
+from targets.engine.values import Hash, Value
+from targets.engine.version import Version
+from targets.engine.words import bytes_of, encoded
+
+OTHER: Final = "other"  # the operation of a command that this engine can't follow
+FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
+# Codes of errors that depend on the data alone: with any other one a server may refuse anything.
+_OF_DATA: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
+Keys = Collection[bytes]
+Times = tuple[int, int | None]  # of the call and of the reply, in Unix milliseconds
+Watch = tuple[str, frozenset[bytes]]  # the number of a WATCH, and its keys
+
+
+def decoded(command: Command) -> tuple[Any, ...]:
+    """Return a command as a history stores it."""
+    return tuple(map(_decoded, command))
+
+
+def _decoded(argument: bytes) -> Any:
+    try:
+        return argument.decode()
+    except UnicodeDecodeError:
+        return (argument.decode("latin-1"),)
+
+
+class Copy(NamedTuple):
+    """What a key held. `value` is None where it was absent."""
+
+    value: Value | None
+    end: int | None
+    unknown: bool
+
+
+class ScriptRun(NamedTuple):
+    """The last execution of a script call in a keyspace.
+
+    Attributes:
+        commands: The commands that it is known to have executed.
+        is_partial: It was not interpreted to its end, so its commands' results are unchecked.
+    """
+
+    commands: Sequence[Command]
+    is_partial: bool
+
+
+class Keyspace:
+    """`state`: the keys and their values; `unknown`: those that may hold anything. `watches`: the
+    keys of each WATCH, by its number; `broken`: those of which a key has changed since. `written`:
+    the keys that changed; `used`: those that scripts have used without naming them, with
+    what they held before; who calls `execute` empties it. `reasons`: by key the last command that
+    could not be followed. `lapsed`: how many have expired. `clustered`: a node lists only its own
+    keys. `shared`: there may be keys that no operation has used. `has_unnamed_keys`: so may
+    there be since an operation that could not be followed."""
+
+    def __init__(
+        self,
+        version: Version,
+        slack_ms: int,
+        unknown: Iterable[bytes] = (),
+        watches: Iterable[Watch] = (),
+        broken: Iterable[str] = (),
+    ) -> None:
+        """`slack_ms`: by how much clocks may err."""
+        self.state = State(sharded=True, version=version)
+        self.unknown = set(unknown)
+        self.watches = dict(watches)
+        self.broken = set(broken)
+        self.written: set[bytes] = set()
+        self.used: dict[bytes, Copy] = {}
+        self.reasons: dict[bytes, str] = {}
+        self.skipped: set[str] = set()  # the commands of which some reply was not compared
+        self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
+        # If this is a list, it receives the keys and results of the commands of partial scripts.
+        self.unchecked_results: list[tuple[Sequence[bytes], str | None]] | None = None
+        self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
+        self.lapsed = 0
+        self.clustered = False
+        self.shared = False
+        self.has_unnamed_keys = False
+        self.commands = modelled_commands(version)
+        self.fields_expire = version.since((7, 4), (9, 0))
+        self._shortest = version.since((7, 2), (7, 2))
+        self.slack_ms = slack_ms
+
+    # --- operations
+
+    def execute(self, f: str, value: Any, known: bool) -> bool:
+        """Execute an operation; return whether its reply is right. If not, the keys that it has
+        written are of no use any more."""
+        words, seen, called, returned = value
+        if f == OTHER:
+            self.forget(map(bytes_of, seen or ()), str(words[0]).upper())
+            self.has_unnamed_keys = True
+            return True
+        times = called, returned
+        if words[0] == WATCH:
+            self.watches[words[1]] = frozenset(encoded(words[2:]))
+            return True
+        if words[0] in FLUSHES:
+            self.clear()
+            return True
+        if words[0] != "EXEC":
+            return self.run(words, seen, known, times)
+        if known and seen is None:  # a server may always abort it
+            return True
+        for number in words[1]:
+            self.watches.pop(number, None)
+            if known and number in self.broken:
+                return False
+            self.broken.discard(number)
+        replies = seen if known else (None,) * len(words[2])
+        return len(replies) == len(words[2]) and all(
+            self.run(command, reply, known, times)
+            for command, reply in zip(words[2], replies, strict=True)
+        )
+
+    def near(self, keys: Keys | None, called: int, returned: int | None) -> list[bytes]:
+        """Return the keys, of some or of all, that may or may not have expired when a command was
+        executed."""
+        ends = self.state.expires
+        if not ends:
+            return []
+        last = NEVER_MS if returned is None else returned
+        found = []
+        for key in ends if keys is None else keys:
+            end = ends.get(key)
+            if isinstance(end, Deadline) and end > called and end.earliest <= last:
+                found.append(key)
+        return found
+
+    def expire(self, keys: Iterable[bytes]) -> None:
+        """Take some keys to have expired. It is no change for who watches them: they may have
+        expired before."""
+        for key in keys:
+            if key in self.state.values:
+                self.state.drop(key)
+                self.written.add(key)
+                self.lapsed += 1
+
+    def forget(self, keys: Iterable[bytes], why: str = "") -> None:
+        """Take some keys to hold anything from now on; nobody knows whether they changed. `why`:
+        the command that can't be followed."""
+        for key in keys:
+            if why:
+                self.reasons[key] = why
+            if key in self.state.values:
+                self.state.drop(key)
+            self.unknown.add(key)
+            self.written.add(key)
+            for number in [number for number, its in self.watches.items() if key in its]:
+                del self.watches[number]
+
+    @property
+    def keys(self) -> list[bytes]:
+        """The keys that exist, or may exist."""
+        return [*self.state.values, *self.unknown]
+
+    def clear(self) -> None:
+        """Delete all keys. One of unknown value may have been absent, so that it did not change."""
+        self.written.update(self.keys)
+        gone = list(self.state.values)
+        self.state.clear()
+        self.unknown.clear()
+        self.break_watches(gone)
+
+    # --- listings
+
+    def listed(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
+        """Return (key, whether a listing has it) for keys that it should not have, or should."""
+        if words[0] not in LISTINGS or is_error(seen):
+            return []
+        found = differences(words, seen, self.state.values, self.unknown)
+        return [
+            (key, there)
+            for key, there in found
+            if (self._is_known(key) if there else not self.clustered)
+        ]
+
+    def _is_known(self, key: bytes) -> bool:
+        """Return whether a key that is not held is surely absent."""
+        return not self.has_unnamed_keys and (not self.shared or key in self.written)
+
+    def counts(self, seen: int, unsure: Collection[bytes]) -> bool:
+        """Return whether there may be so many keys. `unsure`: those that may exist, or not. Expired
+        ones count until the server removes them."""
+        values, ends = self.state.values, self.state.expires
+        if seen == len(values) or self.clustered or self.shared or self.has_unnamed_keys:
+            return True
+        least = sum(
+            key not in unsure and key not in ends and not (type(value) is Hash and value.ends)
+            for key, value in values.items()
+        )
+        others = len({key for key in unsure if key not in values} | self.unknown)
+        return least <= seen <= len(values) + others + self.lapsed
+
+    # --- saving and restoring keys
+
+    def copy(self, key: bytes) -> Copy:
+        """Return what a key holds, to be put back."""
+        value = self.state.values.get(key)
+        kept = None if value is None else copied(value)
+        return Copy(kept, self.state.expires.get(key), key in self.unknown)
+
+    def until(self, key: bytes) -> int:
+        """Return until when a key stays at least, if nobody changes it."""
+        end = self.state.expires.get(key, NEVER_MS)
+        return end.earliest if isinstance(end, Deadline) else end
+
+    def lifetime(self, key: bytes) -> int:
+        """Return like `until`, but 0 for an absent key, and no limit if it may have no TTL."""
+        if key not in self.state.values and key not in self.unknown:
+            return 0
+        return NEVER_MS if self.state.expires.get(key, 0) >= NEVER_MS else self.until(key)
+
+    def put_back(self, copies: Mapping[bytes, Copy]) -> None:
+        """Let keys hold again what they held."""
+        state = self.state
+        for key, (value, end, unknown) in copies.items():
+            if key in state.values:
+                state.drop(key)
+            if value is not None:
+                state.put(key, copied(value))
+            if end is not None:
+                state.expires[key] = end
+            (self.unknown.add if unknown else self.unknown.discard)(key)
+
+    # --- commands
+
+    def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
+        """Execute one command; return whether its reply is right. Without `known`, the command was
+        executed but its reply was not seen."""
+        command = encoded(words)
+        entry = find(self.commands, command)
+        if entry is None or not entry.fits(command):
+            if not is_error(seen):  # any argument may be a key
+                named = [word for word in command[1:] if word in self.state.values]
+                self.forget({*command[1:2], *named}, str(words[0]).upper())
+                self.has_unnamed_keys = True
+            return True
+        if is_error(seen) and seen[0][1] not in _OF_DATA:
+            return True
+        try:
+            keys = entry.keys_of(command)
+        except Error:
+            return True
+        ends = self.state.expires
+        if ends:
+            self.expire([key for key in keys if ends.get(key, NEVER_MS) <= times[0]])
+        sent = Sent(entry, command, words, keys, seen, known, *times)
+        if self.unknown and not self.unknown.isdisjoint(keys):
+            return run_on_unknown_keys(self, sent)
+        if self.fields_expire:
+            for key in keys:
+                if has_due_fields(self.state.values.get(key), sent):
+                    return run_with_due_fields(self, sent)
+        rule = COMMAND_RULES.get(entry.name)
+        return self.check(sent) if rule is None else rule(self, sent)
+
+    def follow(self, sent: Sent) -> bool:
+        """Execute a command by its rule, once its keys' expired fields are dealt with."""
+        if not self.unknown.isdisjoint(sent.keys):
+            return run_on_unknown_keys(self, sent)
+        return COMMAND_RULES.get(sent.entry.name, Keyspace.check)(self, sent)
+
+    def apply(self, command: Command, times: Times) -> None:
+        """Execute a command of a script without knowing its reply."""
+        entry = find(self.commands, command)
+        if entry is not None and entry.name in FLUSHES:
+            self.clear()
+        elif entry is not None and entry.write:
+            if not is_refused_in_script(self, command):
+                self.run(decoded(command), None, False, times)
+        elif entry is not None and entry.name == "PFCOUNT" and len(command) == 2:
+            # It caches its result in the key, except in a read-only script and on a node that has
+            # just become a replica.
+            strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
+            self.forget(strings, "PFCOUNT in a script")
+
+    def skip(self, sent: Sent) -> bool:
+        """Accept a command that cannot be followed; the keys that it may write become unknown."""
+        self.skipped.add(sent.entry.name)
+        if sent.entry.write and not is_error(sent.seen):
+            self.forget(destinations(sent.entry.name, sent.keys), sent.entry.name)
+        return True
+
+    def check(
+        self,
+        sent: Sent,
+        matches: Callable[[Any, Any], bool] | None = None,
+        *,
+        time_ms: int | None = None,
+        may_change_nothing: bool = False,
+    ) -> bool:
+        """Execute a command in the engine; return whether its reply is right.
+
+        Args:
+            sent: The command.
+            matches: Compares the engine's reply with the recorded one, if neither is an error.
+            time_ms: The engine's clock; by default the time of the call.
+            may_change_nothing: The server may not have written, so no WATCH must fail.
+        """
+        name, seen = sent.entry.name, sent.seen
+        spread = self.spread(sent.keys) + sent.lasted if name in COUNTING else 0
+        same: Keys = ()
+        if self.watches:
+            same = sent.keys if may_change_nothing else unnoticed(name, sent.keys, self.state)
+        context = Context(sent.called if time_ms is None else time_ms, UNUSED_RNG)
+        call = Call(self.state, self.commands, context)
+        reply = call.run(sent.command)
+        if call.writes:
+            self.wrote(call.writes, sent.lasted, same)
+        if isinstance(reply, Error):
+            if rejects_arguments(name, reply, known=sent.known):
+                return self.skip(sent)
+            matches = None
+        if not sent.known:
+            return True
+        self.expected = sent.words, (expected := self.shown(sent.words, reply))
+        if matches is None or is_error(seen):
+            return agrees(name, expected, seen, spread)
+        return matches(expected, seen)
+
+    def shown(self, words: Any, reply: Any) -> Any:
+        return recorded_reply(words, reply, shortest=self._shortest)
+
+    # --- what has changed
+
+    def wrote(self, keys: Collection[bytes], lasted: int, same: Collection[bytes] = ()) -> None:
+        """Note which keys were written; `same`: those that did not change for who watches them."""
+        ends = self.state.expires
+        for key in keys:
+            end = ends.get(key)
+            if end is not None and type(end) is not Deadline:
+                slack = self.slack_ms
+                ends[key] = Deadline.of(end - slack, end + lasted + slack)
+            if self.fields_expire and type(value := self.state.values.get(key)) is Hash:
+                for field, end in value.ends.items():
+                    if type(end) is not Deadline:
+                        slack = self.slack_ms
+                        value.ends[field] = Deadline.of(end - slack, end + lasted + slack)
+        self.written.update(keys)
+        self.break_watches([key for key in keys if key not in same] if same else keys)
+
+    def break_watches(self, keys: Collection[bytes]) -> None:
+        """Note that some keys have surely changed for who watches them."""
+        if self.watches:
+            for number in [n for n, its in self.watches.items() if not its.isdisjoint(keys)]:
+                del self.watches[number]
+                self.broken.add(number)
+
+    def spread(self, keys: Keys) -> int:
+        ends = [self.state.expires.get(key) for key in keys]
+        return max((end - end.earliest for end in ends if isinstance(end, Deadline)), default=0)

@@ -1,0 +1,65 @@
+"""What a listing of keys shows of single ones, beside those that a model holds.
+
+KEYS, RANDOMKEY and a whole iteration with SCAN each tell of many keys whether they exist. Few of
+these differ from what the model holds, and only these are a question: whether a read of that one
+key could have said so at that time.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from targets.engine.datatypes.keys import matches
+from targets.engine.words import bytes_of, shortened
+
+LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
+_SPECIAL: Final = re.compile(rb"[*?\\\[]")
+
+
+def differences(
+    words: Sequence[Any], seen: Any, held: Iterable[bytes], unknown: Collection[bytes]
+) -> Iterator[tuple[bytes, bool]]:
+    """Yield (key, whether the reply has it) for keys of which a listing says something else than is
+    held. `unknown`: keys of which nobody knows whether they exist."""
+    if words[0] == "RANDOMKEY":
+        certain = next(iter(held), None) if seen is None else None
+        if certain is not None:
+            yield certain, False
+        seen = () if seen is None else (seen,)
+        names = {_shown(key): key for key in held}
+    else:
+        pattern, whole = _asked(words)
+        fits = _fitting(pattern)
+        names = {_shown(key): key for key in held if fits(key)}
+        if whole:
+            told = set(seen)
+            yield from [(key, False) for name, key in names.items() if name not in told]
+    for name in dict.fromkeys(seen):
+        if name not in names and "…" not in name:  # which stands for the rest of a long name
+            key = name.encode("latin-1", "replace")
+            if key not in unknown:
+                yield key, True
+
+
+def _asked(words: Sequence[Any]) -> tuple[bytes, bool]:
+    """Return the pattern of a listing, and whether it has all keys that match."""
+    if words[0] == "KEYS":
+        return bytes_of(words[1]), True
+    options = {str(w).upper(): each for w, each in zip(words[2::2], words[3::2], strict=False)}
+    return bytes_of(options.get("MATCH", "*")), "TYPE" not in options
+
+
+def _fitting(pattern: bytes) -> Callable[[bytes], bool]:
+    """Return what tells whether a key matches a pattern."""
+    if pattern == b"*":
+        return lambda key: True
+    if pattern[-1:] == b"*" and _SPECIAL.search(pattern[:-1]) is None:
+        return lambda key: key.startswith(pattern[:-1])
+    return lambda key: matches(key, pattern)
+
+
+def _shown(key: bytes) -> str:
+    """Return a key as replies show it."""
+    return shortened(key.decode("latin-1"))

@@ -1,0 +1,364 @@
+"""Interprets a recorded script for as long as the model determines everything that it sees.
+
+A script's next command depends only on its arguments and on the results that it has seen. So the
+interpretation is exact until the script sees a result that the model does not determine: the time,
+a TTL, the order of a set or a Lua table, a random number, or a key of unknown value. It stops
+there and guesses nothing. Determined commands are listed explicitly, so a new command stops it.
+"""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, lru_cache
+from typing import Any, Final, NamedTuple
+
+from targets.engine.execution import Call
+from targets.engine.lua.eval_commands import arguments, flags_of
+from targets.engine.lua.functions import bodies_of
+from targets.engine.lua.interpreter import Interpreter
+from targets.engine.lua.scripts import Run, Script
+from targets.engine.lua.static_analysis import (
+    SITE_MARK,
+    AnyDeclared,
+    Argument,
+    Site,
+    Source,
+    analysed,
+)
+from targets.engine.models.base import UNUSED_RNG
+from targets.engine.models.changes import unnoticed
+from targets.engine.models.keyspace import FLUSHES, Keyspace, Times
+from targets.engine.models.protocol import NEVER_MS
+from targets.engine.protocol import Context
+from targets.engine.resp import Command, Error
+from targets.engine.state import State
+from targets.engine.table import CommandSpec, find
+from targets.engine.values import Hash, Stream
+from targets.engine.version import Version
+
+Table = Mapping[bytes, CommandSpec[Any]]
+_ON_ANY_TYPE: Final = frozenset({"DEL", "EXISTS", "TYPE", "UNLINK"})
+# The reply is determined if it has at most this many elements.
+_UNORDERED: Final = {
+    "HGETALL": 2, "HKEYS": 1, "HVALS": 1, "SDIFF": 1, "SINTER": 1, "SMEMBERS": 1, "SUNION": 1,
+}  # fmt: skip
+_EXPIRING: Final = frozenset({"EXPIRE", "EXPIREAT", "PEXPIRE", "PEXPIREAT"})  # without options
+_BY_VALUE: Final = """
+    APPEND BITCOUNT DECR DECRBY GET GETBIT GETDEL GETRANGE GETSET HDEL HEXISTS HGET HINCRBY
+    HINCRBYFLOAT HLEN HMGET HMSET HSET HSETNX HSTRLEN INCR INCRBY INCRBYFLOAT LINDEX LINSERT LLEN
+    LMOVE LPOP LPOS LPUSH LPUSHX LRANGE LREM LSET LTRIM MGET MSET MSETNX PSETEX RENAME RENAMENX RPOP
+    RPOPLPUSH RPUSH RPUSHX SADD SCARD SDIFFSTORE SET SETBIT SETEX SETNX SETRANGE SINTERSTORE
+    SISMEMBER SMISMEMBER SMOVE SREM STRLEN SUNIONSTORE ZADD ZCARD ZCOUNT ZINCRBY ZMSCORE ZPOPMAX
+    ZPOPMIN ZRANGE ZRANGEBYSCORE ZRANK ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREVRANGE
+    ZREVRANGEBYSCORE ZREVRANK ZSCORE
+"""
+_DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()}
+# Any `pcall` but one around a function of cjson, cmsgpack or struct, which calls no command.
+_CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
+_STOPPED: Final = Error("ERR the model has stopped interpreting the script")
+_UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
+
+
+class Program(NamedTuple):
+    """A script, or a function of a library. `function`: its name in lower case."""
+
+    text: bytes
+    function: bytes | None = None
+
+
+class Interpretation(Call):
+    """One interpretation of a program, which changes the keyspace.
+
+    Attributes:
+        stopped: Why the interpretation ended before the script did; None if it is complete.
+        reply: The script's reply, if the interpretation is complete.
+        unordered: The command whose reply the script returns, if the server chooses its order.
+        informed: The script has seen data, so a difference from the recording is one in the data.
+        diverged: The script has issued a command that the trace does not have at that position.
+        executed: The commands that were executed.
+    """
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        program: Program,
+        trace: Sequence[Command] | None,
+        times: Times,
+        note_use: Callable[[Iterable[bytes]], None],
+    ) -> None:
+        """`note_use` is called with the keys of each command before it is executed."""
+        super().__init__(keyspace.state, keyspace.commands, Context(times[0], UNUSED_RNG))
+        self.stopped: str | None = None
+        self.reply: Any = None
+        self.unordered: Command | None = None
+        self.informed = self.diverged = False
+        self.executed: list[Command] = []
+        self._keyspace, self._program, self._trace, self._times = keyspace, program, trace, times
+        self._source = analysed(program.text)
+        self._note_use = note_use
+        self._next_site = 0
+        self._failed = self._read_only = False
+
+    def interpret(self, command: Command, *, failed: bool) -> None:
+        """Run the program. `failed`: the recorded reply is an error, so any command may have ended
+        the script."""
+        self._failed, self._read_only = failed, command[0].upper().endswith(b"_RO")
+        interpreter = _interpreter()
+        script = _compiled(self._program, self.version)
+        interpreter.on_unspecified = self._stop
+        try:
+            if script is None:
+                self._stop("a script that the model cannot run")
+            else:
+                run = Run(self, interpreter, script)
+                self.reply = run.reply(*arguments(command), read_only=False)
+        except Error:  # perhaps only in this implementation of Lua
+            self._stop("an error in a script")
+        finally:
+            interpreter.on_unspecified = None
+        if self.stopped is None and self._trace is not None:
+            self.diverged = len(self.executed) < len(self._trace)
+
+    def writable(self, declared: Sequence[bytes]) -> set[bytes] | None:
+        """Return the keys that the rest of the script may write; None if it may write any."""
+        first = self._next_site if self._source.sequential else 0
+        return writable(self._source, first, self.table, declared)
+
+    def allow_abort(self) -> None:
+        """Allow for the server having ended the script with an error at a command that it refused,
+        as for an ACL, or because of SCRIPT KILL."""
+        if self._trace is not None:
+            self.diverged = self.diverged and len(self.executed) < len(self._trace)
+        elif self.stopped is None and not isinstance(self.reply, Error):
+            self._next_site = 0  # none of its writes is certain
+            self._stop("an error in a script")
+
+    def finish_unconditional(self, declared: Sequence[bytes]) -> None:
+        """Execute the rest of a script without branches that is known to have succeeded. A command
+        with a computed argument makes its keys unknown."""
+        source = self._source
+        if not source.unconditional or self.writable(declared) is None:
+            return
+        for site in source.sites[self._next_site :]:
+            keys = writable(source._replace(sites=[site]), 0, self.table, declared) or ()
+            command = [_resolved(argument, declared) for argument in site.arguments]
+            self._note_use(keys)
+            if None in command:
+                self._keyspace.forget(keys, self.stopped or "")
+            else:
+                self.executed.append(tuple(each or b"" for each in command))
+                self._keyspace.apply(self.executed[-1], self._times)
+        self._next_site = len(source.sites)
+
+    def _stop(self, reason: str) -> None:
+        self.stopped = self.stopped or reason
+
+    def run(self, command: Command) -> Any:
+        """Execute a command of the script."""
+        if self.stopped is not None:
+            return _STOPPED
+        number, command = _unmarked(command)
+        entry = find(self.table, command)
+        keys = keys_named(entry, command)
+        if entry is None or keys is None or entry.noscript or self._is_refused(entry, command):
+            self._stop(f"{command[0].decode('latin-1').upper()} in a script")
+            return _STOPPED
+        if self._trace is not None:
+            if not self._is_next_in_trace(command):
+                # MONITOR omits some commands without keys. It also omits a command that the server
+                # refused, as for an ACL, and after `pcall` the script continues.
+                self.diverged = bool(keys) and not self._may_catch_refusals()
+                self._stop("a difference from the trace")
+                return _STOPPED
+            command = self._trace[len(self.executed)]
+        self.executed.append(command)
+        if number is not None:
+            self._next_site = number + 1
+        site = _UNKNOWN_SITE if number is None else self._source.sites[number]
+        return self._execute(entry, command, keys, site)
+
+    def _is_refused(self, entry: CommandSpec[Any], command: Command) -> bool:
+        """Return whether the server may have refused a write because the script is read-only.
+        MONITOR does not show a refused command."""
+        if not entry.write:
+            return False
+        if self._read_only or self.deny:
+            return True
+        if self._trace is None:
+            return self._failed and b"no-writes" in self._program.text
+        return not self._is_next_in_trace(command) and b"no-writes" in self._program.text
+
+    def _may_catch_refusals(self) -> bool:
+        return _CATCHING.search(self._program.text) is not None
+
+    def _is_next_in_trace(self, command: Command) -> bool:
+        position = len(self.executed)
+        return _is_same(command, (self._trace or ())[position : position + 1])
+
+    def _execute(
+        self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site
+    ) -> Any:
+        keyspace, name, discarded = self._keyspace, entry.name, site.discarded
+        self._note_use(keyspace.keys if name in FLUSHES else keys)
+        if not self._is_determined(name, command, keys):
+            keyspace.apply(command, self._times)
+            if self._failed or not discarded:
+                self._stop(f"{name} in a script")
+                return _STOPPED
+            return None
+        same = unnoticed(name, keys, self.state) if keyspace.watches else ()
+        self.writes = {}
+        reply = super().run(command)
+        if self.writes:
+            called, returned = self._times
+            keyspace.wrote(self.writes, NEVER_MS if returned is None else returned - called, same)
+        if isinstance(reply, Error):  # its text differs between versions
+            keyspace.apply(command, self._times)  # a server with more options may have written
+            self._stop(f"{name} in a script")
+            return _STOPPED
+        if name in _UNORDERED and not discarded and _size(reply) > _UNORDERED[name]:
+            if not site.returned or b"setresp" in self._program.text:
+                self._stop(f"{name} in a script")
+                return _STOPPED
+            self.unordered = command
+        self.informed = self.informed or not discarded
+        return reply
+
+    def _is_determined(self, name: str, command: Command, keys: Sequence[bytes]) -> bool:
+        """Return whether the keyspace determines a command's reply, apart from its order."""
+        if name not in _DETERMINED or not self._keyspace.unknown.isdisjoint(keys):
+            return False
+        if name in _EXPIRING and len(command) > 3:
+            return False
+        if name == "ZRANGE" and b"BYLEX" in map(bytes.upper, command[4:]):
+            return False
+        for value in map(self.state.values.get, keys):
+            has_field_ttls = isinstance(value, Hash) and (value.ends or value.lapsed)
+            if has_field_ttls or (isinstance(value, Stream) and name not in _ON_ANY_TYPE):
+                return False
+        return True
+
+
+def keys_named(entry: CommandSpec[Any] | None, command: Command) -> Sequence[bytes] | None:
+    """Return the keys of a command; None if the model lacks the command or rejects its syntax."""
+    if entry is not None and entry.fits(command):
+        with suppress(Error):
+            return entry.keys_of(command)
+    return None
+
+
+def writable(
+    source: Source, first_site: int, table: Table, declared: Sequence[bytes]
+) -> set[bytes] | None:
+    """Return the keys that a script may write from one site on; None if it may write any."""
+    found: set[bytes] = set()
+    for site in source.sites[first_site:]:
+        for argument in _written_at(site, table):
+            if isinstance(argument, bytes):
+                found.add(argument)
+            elif isinstance(argument, int):
+                found.update(declared[argument - 1 : argument])
+            elif argument is AnyDeclared:
+                found.update(declared)
+            else:
+                return None
+    return found if source.complete else None
+
+
+def _resolved(argument: Argument, declared: Sequence[bytes]) -> bytes | None:
+    if isinstance(argument, int):
+        return declared[argument - 1] if 0 < argument <= len(declared) else None
+    return argument if isinstance(argument, bytes) else None
+
+
+def _written_at(site: Site, table: Table) -> Iterator[Any]:
+    """Yield the arguments of a site that are keys it may write, and None for unknown keys."""
+    name = site.arguments[0]
+    entry = table.get(name.upper()) if isinstance(name, bytes) else None
+    if entry is not None and not entry.write and not entry.container:
+        return
+    if entry is None or entry.movable is not None or entry.keys[0] == 0:
+        yield None
+        return
+    first, last, step = entry.keys
+    yield from site.arguments[first : last + 1 if last > 0 else None : step]
+    if site.spreads and (last < 0 or last >= len(site.arguments) - 1):
+        yield site.arguments[-1]
+
+
+class FirstCommand(Call):
+    """Runs a script until its first command, which no data has influenced.
+
+    Attributes:
+        is_write: Whether that command may write; None if there was none.
+    """
+
+    def __init__(self, state: State, table: Table) -> None:
+        super().__init__(state, table, Context(0, random.Random(0)))
+        self.is_write: bool | None = None
+
+    def run(self, command: Command) -> Any:
+        if not self.in_script:
+            return super().run(command)
+        if self.is_write is None:
+            entry = find(self.table, command)
+            self.is_write = entry is not None and entry.write
+        return _STOPPED
+
+
+@cache
+def _interpreter() -> Interpreter:
+    return Interpreter(reports_unspecified=True)
+
+
+@lru_cache(1000)
+def _compiled(program: Program, version: Version) -> Script | None:
+    """Return a program with marked call sites; None if its calls depend on more than the data."""
+    interpreter, source = _interpreter(), analysed(program.text)
+    if b"_VERSION" in program.text:  # the model does not know the patch level
+        return None
+    try:
+        if program.function is None:
+            code = flags_of(source.marked)[1]
+            return Script(interpreter.compiled(code, b"user_script"), b"", None, is_function=False)
+        bodies = bodies_of(interpreter, source.marked, version)
+    except Error:
+        return None
+    body = bodies.get(program.function)
+    if body is None or not source.complete or _keeps_state(interpreter, body, source):
+        return None
+    return Script(body, program.function, None, is_function=True)
+
+
+def _keeps_state(interpreter: Interpreter, body: Any, source: Source) -> bool:
+    """Return whether a function can keep a value from one call to the next, in a variable that is
+    assigned again or in a table."""
+    return any(
+        name in source.reassigned or is_table for name, is_table in interpreter.upvalues(body)
+    )
+
+
+def _unmarked(command: Command) -> tuple[int | None, Command]:
+    """Return the number of the site that has issued a command, and the command itself."""
+    parts = command[0].split(SITE_MARK, 2)
+    if len(parts) < 3 or parts[0] or not parts[1].isdigit():
+        return None, command
+    return int(parts[1]), (parts[2], *command[1:])
+
+
+def _size(reply: Iterable[Any]) -> int:
+    return sum(len(each) if isinstance(each, tuple | list) else 1 for each in reply)
+
+
+def _is_same(command: Command, traced: Sequence[Command]) -> bool:
+    """Return whether a command is the first of `traced`, but for the notation of numbers."""
+    if not traced or len(command) != len(traced[0]) or command[0].upper() != traced[0][0].upper():
+        return False
+    try:
+        pairs = zip(command[1:], traced[0][1:], strict=True)
+        return all(ours == theirs or float(ours) == float(theirs) for ours, theirs in pairs)
+    except ValueError:
+        return False

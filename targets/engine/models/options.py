@@ -1,0 +1,146 @@
+"""Rules for commands whose effect the engine cannot compute for some options or data.
+
+Each rule executes the command if the data or the reply leave only one possible effect. Otherwise
+the keys that the command may write become unknown.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import takewhile
+from typing import Final
+
+from targets.engine.execution import Call
+from targets.engine.models.base import UNUSED_RNG
+from targets.engine.models.choices import is_determined
+from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.replies import in_any_order, is_error
+from targets.engine.protocol import Context
+from targets.engine.resp import Command, Error
+from targets.engine.values import Set, SortedSet
+
+_BY_DIGEST: Final = (b"IFDEQ", b"IFDNE")
+# Geographic searches that can store their result, with the index of their first option.
+_STORING_SEARCHES: Final = {"GEOSEARCHSTORE": 3, "GEORADIUS": 6, "GEORADIUSBYMEMBER": 5}
+_DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
+
+
+def _unless_by_digest(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute SET or DELEX. The model computes no digests, so the reply decides IFDEQ and IFDNE."""
+    command, first = sent.command, 3 if sent.entry.name == "SET" else 2
+    if len(command) < first + 2:
+        return keyspace.check(sent)
+    options = [word.upper() for word in command[first:]]
+    at = next((first + i for i, word in enumerate(options) if word in _BY_DIGEST), None)
+    if at is None or is_error(sent.seen) or {b"IFEQ", b"IFNE"}.intersection(options):
+        return keyspace.check(sent)
+    value = keyspace.state.values.get(command[1])
+    if value is None:
+        applies = command[at].upper() == b"IFDNE"
+    elif type(value) is not bytes:
+        return not sent.known  # it returns an error
+    elif sent.known and b"GET" not in options:
+        applies = sent.seen in ("OK", 1)
+    else:
+        return keyspace.skip(sent)
+    if not applies:
+        return not sent.known or sent.seen in (None, 0)
+    return keyspace.check(sent._replace(command=(*command[:at], *command[at + 2 :])))
+
+
+def _sort(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute SORT. BY and GET are followed unless their patterns refer to other keys, which the
+    operation does not name."""
+    state, value = keyspace.state, keyspace.state.values.get(sent.keys[0])
+    has_elements = isinstance(value, deque | Set | SortedSet)
+    if has_elements and not is_determined(sent.entry.name, sent.words, sent.keys, state):
+        return keyspace.skip(sent)
+    if not sent.known and (has_elements or value is None) and _may_be_refused(sent):
+        return keyspace.skip(sent)
+    sharded, state.sharded = state.sharded, False
+    try:
+        return keyspace.check(sent)
+    finally:
+        state.sharded = sharded
+
+
+def _may_be_refused(sent: Sent) -> bool:
+    """Return whether a SORT has GET, or BY with a pattern, which clusters and ACLs restrict."""
+    return any(word.upper() == b"GET" or b"*" in word for word in sent.command[2:])
+
+
+def _remove_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute ZREMRANGEBYLEX. If the members are not in lexicographic order, because their scores
+    differ, the server removes one run of neighbours. The reply's length may tell which."""
+    value, (low, high) = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
+    members = [member for _, member in value.order] if type(value) is SortedSet else []
+    are_bounds = all(word in (b"-", b"+") or word[:1] in (b"[", b"(") for word in (low, high))
+    if members == sorted(members) or not are_bounds or (low, high) == (b"-", b"+"):
+        return keyspace.check(sent)
+    if sent.known and sent.seen == 0:
+        return True
+    runs = [run for run in _runs(members, low, high) if len(run) == sent.seen]
+    if not sent.known or len(runs) != 1:
+        return keyspace.skip(sent)
+    return keyspace.check(sent._replace(command=(b"ZREM", sent.keys[0], *runs[0])))
+
+
+def _runs(members: Sequence[bytes], low: bytes, high: bytes) -> Iterator[list[bytes]]:
+    """Yield the members from each place at which a search for a lower bound can end, up to the
+    first member beyond the upper bound."""
+
+    def is_within(member: bytes, bound: bytes, *, upper: bool) -> bool:
+        if bound in (b"-", b"+"):
+            return (bound == b"+") == upper
+        return bound[:1] == b"[" if member == bound[1:] else (member < bound[1:]) == upper
+
+    after = [is_within(member, low, upper=False) for member in members]
+    for i in range(len(members)):
+        if after[i] and not (i and after[i - 1]):
+            yield list(takewhile(lambda m: is_within(m, high, upper=True), members[i:]))
+
+
+def _search(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute a geographic search. With COUNT, the stored members are determined if all matches
+    fit, or if the nearest (or farthest) members have no tie with the others."""
+    if len(sent.keys) < 2:
+        is_known = is_determined(sent.entry.name, sent.words, sent.keys, keyspace.state)
+        return keyspace.check(sent, in_any_order) if is_known else keyspace.skip(sent)
+    query, count = _without_count(sent)
+    found = Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(query)
+    if count and not isinstance(found, Error) and len(found) > count:
+        last, following = (float(each[1]) for each in found[count - 1 : count + 1])
+        if b"ANY" in map(bytes.upper, sent.command) or abs(last - following) < _DISTANCE_STEP:
+            return keyspace.skip(sent)
+    return keyspace.check(sent)
+
+
+def _without_count(sent: Sent) -> tuple[Command, int]:
+    """Return the read that lists all matches of a search with their distances, and its COUNT."""
+    first = _STORING_SEARCHES[sent.entry.name]
+    is_store = sent.entry.name == "GEOSEARCHSTORE"
+    query = [b"GEOSEARCH", sent.command[2]] if is_store else [*sent.command[:first]]
+    query += [b"WITHDIST", b"ASC"]
+    words, count = list(sent.command[first:]), 0
+    while words:
+        word = words.pop(0)
+        option = word.upper()
+        if option == b"COUNT" and words and words[0].isdigit():
+            count = int(words.pop(0))
+        elif option in (b"STORE", b"STOREDIST"):
+            del words[: not is_store]
+        elif option == b"FROMMEMBER":
+            query += [word, *words[:1]]
+            del words[:1]
+        elif option != b"ANY":
+            query.append(word)
+    return tuple(query), count
+
+
+OPTION_RULES: Final[Mapping[str, Callable[[Keyspace, Sent], bool]]] = {
+    **dict.fromkeys(("SET", "DELEX"), _unless_by_digest),
+    **dict.fromkeys(("SORT", "SORT_RO"), _sort),
+    **dict.fromkeys(_STORING_SEARCHES, _search),
+    "ZREMRANGEBYLEX": _remove_by_lex,
+}

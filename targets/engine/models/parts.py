@@ -1,0 +1,86 @@
+"""In which parts two values of a key differ: elements, fields, members, entries.
+
+A write mostly changes a part of a key, and the next one another part, or the same again. So what is
+left of the first one is told by parts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Hashable, Iterable, Mapping
+from typing import Any, Final
+
+from targets.engine.models.uncertain_streams import DURABLE
+from targets.engine.values import Hash, Set, SortedSet, Value
+
+Differences = dict[Hashable, Any]
+_NONE: Final[deque[bytes]] = deque()
+# A part of these kinds is a tuple that begins with its kind, or the kind alone.
+_DEADLINE: Final = "deadline"
+_GROUP: Final = "group"  # a consumer group's position, or one of its consumers
+_PENDING: Final = "pending"  # a pending entry of a consumer group
+_SETTING: Final = "setting"  # of a stream: what XCFGSET sets
+_COUNTERS: Final = "counters"  # of a stream: what XSETID sets
+
+
+def differences(
+    before: Value | None, after: Value | None, ends: tuple[int | None, int | None]
+) -> Differences:
+    """Return by part how often a list has it more than before; of other values (what it was, what
+    it is), None where there is none. The part None is the order of a list, if that alone differs.
+    `ends`: when the key expired before, and expires now."""
+    old, new = _parts(before), _parts(after)
+    found: Differences = {}
+    if old or new:
+        found = {part: (old.get(part), new.get(part)) for part, _ in old.items() ^ new.items()}
+    if isinstance(before, deque) or isinstance(after, deque):
+        first = before if isinstance(before, deque) else _NONE
+        second = after if isinstance(after, deque) else _NONE
+        counts = _more(first, second)
+        found.update((("element", each), count) for each, count in counts.items())
+        if not counts and first != second:
+            found[None] = (tuple(first), tuple(second))
+    if ends[0] != ends[1]:
+        found[_DEADLINE] = tuple(None if end is None else (int(end),) for end in ends)
+    return found
+
+
+def _parts(value: Value | None) -> Mapping[Any, Hashable]:
+    """Return the parts of a value that is no list."""
+    if value is None or isinstance(value, deque):
+        return {}
+    if isinstance(value, bytes):
+        return {"value": value}
+    if isinstance(value, Set):
+        return dict.fromkeys(value, "member")
+    if isinstance(value, Hash):
+        ends = {(_DEADLINE, field): end for field, end in value.ends.items()}
+        return {**value, **ends} if ends else value
+    if isinstance(value, SortedSet):
+        return value.scores
+    parts: dict[Hashable, Hashable] = dict(value.entries)
+    parts[_COUNTERS] = value.last_id, value.added, value.max_deleted
+    parts.update({(_SETTING, name): setting for name, setting in value.settings})
+    for name, group in value.groups.items():
+        parts[_GROUP, name] = group.last_id
+        for consumer, mark in group.consumers.items():
+            if mark == DURABLE:
+                parts[_GROUP, name, consumer] = "consumer"
+        for entry_id, pending in group.pending.items():
+            parts[_PENDING, name, entry_id] = pending.consumer, pending.count
+    return parts
+
+
+def _more(before: Iterable[bytes], after: Iterable[bytes]) -> Mapping[bytes, int]:
+    """Return of which elements there are more than before, or fewer. Most commands add some at an
+    end, or take them there: then the rest is only compared."""
+    old, new = list(before), list(after)
+    short, long = (old, new) if len(old) < len(new) else (new, old)
+    more = len(long) - len(short)
+    if long[more:] == short:
+        old, new = (old[:more], []) if long is old else ([], new[:more])
+    elif long[: len(short)] == short:
+        old, new = (old[len(short) :], []) if long is old else ([], new[len(short) :])
+    counts = Counter(new)
+    counts.subtract(old)
+    return {each: count for each, count in counts.items() if count}

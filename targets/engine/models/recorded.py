@@ -1,0 +1,377 @@
+"""A model of a server for the commands that an application sent: of any kind, on any keys.
+
+`CommandModel` judges commands that the harness draws, and so leaves out what is hard to follow.
+Here nobody asks: what can't be followed makes the keys that it may have changed unknown, until a
+command fixes them whole (`model_keyspace`). An expiry is no operation of its own: where a key may
+have expired, both states are possible, which saves an operation for each time to live.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
+from itertools import combinations
+from typing import Any, Final, NamedTuple
+
+from harness.history.script_events import LIBRARIES_KEY
+from harness.models.base import INCONSISTENT, unknown_operation
+from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
+from targets.engine.lua import functions
+from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
+from targets.engine.models.commands import modelled_commands
+from targets.engine.models.direct import Direct
+from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch
+from targets.engine.models.lua import FirstCommand, keys_named
+from targets.engine.models.parts import Differences, differences
+from targets.engine.models.protocol import NEVER_MS
+from targets.engine.models.replies import reply_of
+from targets.engine.models.scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
+from targets.engine.models.transfers import Transfers
+from targets.engine.models.values import Given, given, shown
+from targets.engine.models.waits import alone, served
+from targets.engine.resp import Error
+from targets.engine.state import State
+from targets.engine.table import find, merged
+from targets.engine.values import Hash, Library, Stream, Value
+from targets.engine.version import REFERENCE, Version, unjudged
+from targets.engine.words import bytes_of, encoded
+
+NEAR_MAX: Final = 4  # keys that may have expired, of which a step tries all combinations
+WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})  # despite COMMAND
+WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
+_SEVERAL: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
+KINDS: Final = ("read", "write", "script", "exec", OTHER)
+
+
+Watched = tuple[tuple[Watch, ...], tuple[str, ...]]  # those in force, and those that are broken
+
+
+class Known(NamedTuple):
+    """A state: see `Keyspace`. `unknown`, `broken`: sorted, as `watches` are."""
+
+    items: Items = ()
+    unknown: tuple[bytes, ...] = ()
+    watches: tuple[tuple[str, frozenset[bytes]], ...] = ()
+    broken: tuple[str, ...] = ()
+
+
+class RecordedCommands(EngineModel):
+    """Operations `read`, `write` and `script` of [words, reply, called, returned], with the times
+    in Unix milliseconds; `exec`, of which the words are ["EXEC", numbers of WATCHes, commands];
+    `read` with the words ["WATCH", number, key, …]; and `other`, which has the keys that it may
+    have changed in place of a reply."""
+
+    beyond: Final = frozenset({"exec", OTHER})
+
+    def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
+        super().__init__(version)
+        self.slack_ms = slack_ms
+        self.clustered = False
+        self.shared = False
+        self._commands = merged([modelled_commands(version), functions.COMMANDS])
+        self._programs = Programs(self._commands, {})
+        self._transfers = Transfers()
+
+    @property
+    def unjudged(self) -> list[str]:
+        """What this model does not know of the server, in words."""
+        return [] if self.is_engine else unjudged(self.version)
+
+    # --- what was recorded
+
+    def learn(self, scripts: Mapping[str, Any]) -> None:
+        """Note the texts of scripts and libraries, by their SHA-1, and the details of calls."""
+        self._programs = Programs(self._commands, scripts)
+        self.step.cache_clear()
+
+    def new_transfers(self) -> Transfers:
+        """Begin with the transfers between the databases of another history."""
+        self._transfers = Transfers()
+        self.forget_steps()
+        return self._transfers
+
+    def forget_steps(self) -> None:
+        """Empty the cache of steps, whose results depend on the transferred values."""
+        self.step.cache_clear()
+
+    def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
+        """Return the commands that a call of a script executed; None if they were not observed."""
+        call = self._programs.call(words)
+        return None if call is None else call.trace
+
+    def is_bounded(self, words: Sequence[Any]) -> bool:
+        """Return whether the keys that an operation may write are known without executing it."""
+        return all(map(self._programs.is_bounded, words[2] if words[0] == "EXEC" else (words,)))
+
+    def functions_in(self, code: bytes) -> Container[bytes] | None:
+        """Return the lower-case names of a library's functions; None if it cannot be loaded."""
+        libraries: dict[bytes, Library] = {}
+        try:
+            name = functions.add(libraries, code, None, replace=False)
+        except Error:
+            return None
+        return libraries[name].functions
+
+    def use_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
+        """Return (whether a command may write, the keys that it names); None if the model lacks
+        the command, or cannot find its keys and a newer server may execute it as a write."""
+        entry = find(self._commands, tuple(command))
+        keys = keys_named(entry, tuple(command))
+        if entry is None or (keys is None and entry.write):
+            return None
+        return entry.write or entry.name in WRITING, keys or ()
+
+    def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
+        """Return whether a replica would have refused a script, whatever its data: it writes before
+        it reads anything. `words`: the command by which it was called."""
+        if "pcall" in text:  # which goes on after it was refused
+            return False
+        state = State(sharded=True, version=self.version)
+        call = FirstCommand(state, self._commands)
+        call.run((b"EVAL", text.encode(), *encoded(words[2:])))
+        return bool(call.is_write)
+
+    def reply_to(self, f: str, words: Sequence[Any], reply: Any) -> Any:
+        """Return the reply to an operation in the form that histories have."""
+        if f == "exec":
+            return reply and tuple(map(_reply_of, words[2], reply))
+        return _reply_of(words, reply)
+
+    # --- operations
+
+    def keys_of(self, f: str, words: Sequence[Any], seen: Any = None) -> tuple[bytes, ...]:
+        """Return the keys that an operation names."""
+        if f == OTHER:
+            return tuple(map(bytes_of, seen or ()))
+        if words[0] == WATCH:
+            return encoded(words[2:])
+        if words[0] == "EXEC":
+            return tuple({key: None for each in words[2] for key in self.keys_of("write", each)})
+        if words[0] == FUNCTION:
+            return (LIBRARIES_KEY,)
+        if (trace := self._programs.trace(words)) is not None:
+            return trace.keys
+        command = encoded(words)
+        return tuple(keys_named(find(self._commands, command), command) or ())
+
+    def served(self, f: str, words: Sequence[Any], seen: Any) -> Any:
+        """Return what a command does that waited for several keys, on the one that served it; None
+        if it is no such command, or none did."""
+        return served(words, seen) if f in ("read", "write") else None
+
+    def given(self, f: str, words: Sequence[Any]) -> Iterable[Given]:
+        """Return what an operation may store, see `model_values`."""
+        return given(f, words, self.use_of)
+
+    def shown(self, words: Sequence[Any], seen: Any) -> Iterable[tuple[bytes, str]]:
+        """Return (key, value) of what a reply shows as it was stored."""
+        return shown(words, seen)
+
+    def bound(self, f: str, value: Any, *, known: bool) -> list[tuple[bytes, ...]]:
+        """Return the keys of an operation, those together that it can't be told apart for."""
+        return [keys for keys, *_ in self._elements(f, value, known)]
+
+    def within(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
+        """Return (f, value) of what an operation does to some keys, at one moment; None if nothing.
+        It must not bind them to others."""
+        words, seen, *times = value
+        if words[0] == "EXEC" and known and seen is None:
+            return None
+        its = [each for each in self._elements(f, value, known) if all(k in keys for k in each[0])]
+        if f == OTHER:
+            return its and (f, (words, tuple(key for _, key, _ in its), *times))
+        if words[0] == WATCH:
+            return its and (f, ((*words[:2], *(key for _, key, _ in its)), "OK", *times))
+        if words[0] == "EXEC":
+            watched = words[1]
+        elif len(its) < 2:
+            return its and (f, (*its[0][1:], *times))
+        else:
+            watched = ()
+        commands, replies = (tuple(each[at] for each in its) for at in (1, 2))
+        return "exec", (("EXEC", watched, commands), replies if known else None, *times)
+
+    def _elements(
+        self, f: str, value: Any, known: bool
+    ) -> list[tuple[tuple[bytes, ...], Any, Any]]:
+        """Return (keys, command, reply) of commands on few keys that together are an operation; of
+        those that name keys only, the key in place of a command."""
+        words, seen = value[:2]
+        if f == OTHER:
+            return [((bytes_of(key),), key, None) for key in seen or ()]
+        if words[0] == WATCH:
+            return [((bytes_of(key),), key, None) for key in words[2:]]
+        commands: Sequence[Any] = (words,)
+        replies: Sequence[Any] = (seen,)
+        if words[0] == "EXEC":
+            commands = words[2]
+            replies = (None,) * len(commands) if seen is None else seen
+        return [
+            (self.keys_of("write", its), its, reply)
+            for command, its_reply in zip(commands, replies, strict=True)
+            for its, reply in _alone(command, its_reply, known=known)
+        ]
+
+    # --- states
+
+    def keyspace(self, unknown: Iterable[bytes] = ()) -> Keyspace:
+        """Return an empty database, to be changed in place; some keys may hold anything."""
+        made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
+        made.clustered, made.shared = self.clustered, self.shared
+        made.programs, made.transfers = self._programs, self._transfers
+        return made
+
+    def direct(self, keyspace: Keyspace) -> Direct:
+        """Return the fast path for plain commands on a keyspace."""
+        return Direct(keyspace, self.version)
+
+    def state_of(self, kept: Mapping[bytes, Copy], watched: Watched) -> Known:
+        """Return the state in which some keys hold what was kept of them."""
+        items = []
+        for key, (value, end, _) in sorted(kept.items()):
+            if value is not None:
+                span = (end.earliest, int(end)) if isinstance(end, Deadline) else None
+                items.append(Item(key, Frozen(value), span))
+        unknown = tuple(sorted(key for key, its in kept.items() if its.unknown))
+        return Known(tuple(items), unknown, *watched)
+
+    def load(self, keyspace: Keyspace, state: Any, keys: Iterable[bytes]) -> None:
+        """Let some keys hold what they hold in a state, or in one of those that are possible."""
+        if isinstance(state, AnyOf):
+            state = min(state.states, key=repr)
+        held = {item.key: item for item in state.items}
+        copies = {}
+        for key in {*keys, *held}:  # scripts may have made others
+            item = held.get(key)
+            value = None if item is None else item.value.value
+            end = None if item is None or item.deadline is None else Deadline.of(*item.deadline)
+            copies[key] = Copy(value, end, key in state.unknown)
+        keyspace.put_back(copies)
+        keyspace.watches.update(state.watches)
+        keyspace.broken.update(state.broken)
+
+    def fixed(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
+        """Return the state of some keys after an operation that was answered, whatever it was
+        before; None if it depends on that."""
+        state = self.step(Known(unknown=tuple(sorted(keys))), f, value, True)
+        if not isinstance(state, Known) or state.unknown or state.watches or state.broken:
+            return None
+        ends = [item.deadline[1] for item in state.items if item.deadline is not None]
+        return state if max(ends, default=0) < NEVER_MS else None
+
+    def differences(self, before: Copy, after: Copy) -> Differences | None:
+        """Return in which parts a key holds something else, see `model_parts`; None if nobody knows
+        what it holds."""
+        if after.unknown:
+            return None
+        return differences(before.value, after.value, (before.end, after.end))
+
+    def values_differ(self, first: Copy, second: Copy) -> bool:
+        """Return whether a read of the value alone distinguishes two copies of a key."""
+        return _content(first.value) != _content(second.value)
+
+    def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
+        """Return a command of a history as the server received it."""
+        return encoded(words)
+
+    def is_open(self, state: Any) -> bool:
+        """Return whether some keys may hold anything in a state."""
+        return any(each.unknown for each in alternatives(state))
+
+    def width(self, state: Any) -> int:
+        """Return for how many states one stands."""
+        return len(state.states) if isinstance(state, AnyOf) else 1
+
+    # --- steps
+
+    def init(self) -> Hashable:
+        return Known()
+
+    def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        if f not in KINDS:
+            raise unknown_operation("application", f, ", ".join(KINDS))
+        after = self._executed(state, f, value, known)
+        if known or f != "write" or not (waiting := alone(value[0])):
+            return after
+        others = (self._executed(state, f, (each, *value[1:]), known) for each in waiting.values())
+        found = {after, *others} - {state}  # it may have found nothing, or never have happened
+        return any_of(found) if found else state
+
+    def _executed(self, state: Known, f: str, value: Any, known: bool) -> Any:
+        words, seen, called, returned = value
+        keys = None if self._may_use_others(words) else frozenset(self.keys_of(f, words, seen))
+        items = [item for item in state.items if keys is None or item.key in keys]
+        changing = f != "read"
+        keyspace = self._thawed(state, items, changing=changing)
+        near = keyspace.near(keys, called, returned)
+        if not near:
+            right = keyspace.execute(f, value, known)
+            return self._frozen(state, keyspace) if right else INCONSISTENT
+        tried = near[:NEAR_MAX]
+        found = []
+        for gone in (some for n in range(len(tried) + 1) for some in combinations(tried, n)):
+            keyspace = self._thawed(state, items, changing=changing)
+            keyspace.expire(gone)
+            keyspace.forget(near[NEAR_MAX:])
+            if keyspace.execute(f, value, known):
+                found.append(self._frozen(state, keyspace))
+        return any_of(found) if found else INCONSISTENT
+
+    def _may_use_others(self, words: Sequence[Any]) -> bool:
+        """Return whether an operation may use keys that it does not name."""
+        commands = words[2] if words[0] == "EXEC" else (words,)
+        return any(
+            str(each[0]).upper() in WHOLE and not self._programs.trace(each) for each in commands
+        )
+
+    def _thawed(self, state: Known, items: Iterable[Item], *, changing: bool) -> Keyspace:
+        made = ScriptedKeyspace(
+            self.version, self.slack_ms, state.unknown, state.watches, state.broken
+        )
+        made.programs, made.transfers = self._programs, self._transfers
+        thaw(made.state, items, changing=changing)
+        return made
+
+    def _frozen(self, before: Known, keyspace: Keyspace) -> Known:
+        items = before.items
+        if keyspace.written:
+            items = frozen(keyspace.state, items, keyspace.written, 0, 0)
+        elif not (keyspace.watches or keyspace.broken or before.watches or before.broken):
+            return before
+        return Known(
+            items,
+            tuple(sorted(keyspace.unknown)),
+            tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
+            tuple(sorted(keyspace.broken)),
+        )
+
+
+def _content(value: Value | None) -> object:
+    """Return a value without its field TTLs and consumer groups, for comparison."""
+    if isinstance(value, Hash):
+        return Hash, dict(value)
+    if isinstance(value, Stream):
+        return Stream, list(value.entries)
+    return None if value is None else Frozen(value)
+
+
+def _reply_of(words: Sequence[Any], reply: Any) -> Any:
+    """Return a reply in the form of histories, as it is if its command has none of its shape."""
+    try:
+        return reply_of(words, reply)
+    except (LookupError, TypeError, ValueError):
+        return reply_of(("GET",), reply)
+
+
+def _alone(words: Sequence[Any], seen: Any, *, known: bool) -> list[tuple[tuple[Any, ...], Any]]:
+    """Return a command on several keys as commands on one each, with their replies, if it does
+    nothing else than these."""
+    name, rest = words[0].upper(), words[1:]
+    if len(rest) < 2 or name not in _SEVERAL:
+        return [(tuple(words), seen)]
+    if name == "MSET" and len(rest) % 2 == 0:
+        return [((name, *pair), seen) for pair in zip(rest[::2], rest[1::2], strict=True)]
+    if name == "MGET" and isinstance(seen, tuple) and len(seen) == len(rest):
+        return [((name, key), (each,)) for key, each in zip(rest, seen, strict=True)]
+    if name in ("DEL", "UNLINK", "EXISTS") and (not known or seen in (0, len(set(rest)))):
+        return [((name, key), known and int(seen > 0)) for key in dict.fromkeys(rest)]
+    return [(tuple(words), seen)]

@@ -1,0 +1,259 @@
+"""A keyspace that also executes recorded scripts, functions and changes of function libraries.
+
+A script is interpreted for as long as the model determines what it sees (`model_lua`). That notices
+a stale read or a lost write: the script then issues another command than its trace has, or returns
+another reply. The rest of the script is taken from its trace. Without a trace, every key that the
+rest can write becomes unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.history.script_events import (
+    AMBIGUOUS_ERROR,
+    CALLING,
+    LIBRARIES_KEY,
+    ScriptCall,
+    call_number,
+    decoded_call,
+    may_raise,
+)
+from targets.engine.lua.static_analysis import analysed
+from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
+from targets.engine.models.lua import Interpretation, Program, Table, keys_named, writable
+from targets.engine.models.replies import as_today, is_error
+from targets.engine.models.script_results import predicted_results
+from targets.engine.models.transfers import TRANSFERRING, Transfers
+from targets.engine.resp import Command
+from targets.engine.table import find
+from targets.engine.values import Hash
+from targets.engine.words import bytes_of, encoded
+
+SCRIPTS: Final = CALLING | {"EVAL", "EVAL_RO"}
+FUNCTION: Final = "FUNCTION"
+# Errors with which a server refuses a script, so that no part of it was executed.
+_REFUSED: Final = frozenset(
+    {"ASK", "BUSY", "CLUSTERDOWN", "CROSSSLOT", "LOADING", "MASTERDOWN", "MISCONF", "MOVED",
+     "NOAUTH", "NOPERM", "NOREPLICAS", "NOSCRIPT", "OOM", "READONLY", "TRYAGAIN"}
+)  # fmt: skip
+_DELETED: Final = b"deleted"  # in place of a library's SHA-1
+_OTHERS: Final = b"*"  # in place of a name: the libraries that are not listed
+
+
+class Trace(NamedTuple):
+    """The commands of a call, the keys that they name, and the positions of shortened commands."""
+
+    commands: Sequence[Command]
+    keys: tuple[bytes, ...]
+    shortened: Sequence[int]
+
+
+class Programs:
+    """The scripts and libraries of a recording, by SHA-1, and the details of their calls."""
+
+    def __init__(self, table: Table, scripts: Mapping[str, Any]) -> None:
+        """`scripts`: see `TrafficSeen.scripts`."""
+        self.table = table
+        self._scripts = scripts
+        self._texts = {sha: bytes_of(text) for sha, text in scripts.items() if sha[:1] != "#"}
+        self._calls: dict[int, ScriptCall] = {}
+        self._traces: dict[int, Trace] = {}
+
+    def call(self, words: Sequence[Any]) -> ScriptCall | None:
+        number = call_number(words)
+        if number is not None and number not in self._calls:
+            self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
+        return None if number is None else self._calls[number]
+
+    def program(self, words: Sequence[Any]) -> Program | None:
+        """Return what a command runs; None if its text was not recorded."""
+        name, which = words[0].upper(), bytes_of(words[1])
+        if name in ("EVAL", "EVAL_RO"):
+            return Program(which)
+        which = which.partition(b"#")[0].lower()
+        if name.startswith("EVALSHA"):
+            text = self._texts.get(which.decode("latin-1"))
+            return None if text is None else Program(text)
+        call = self.call(words)
+        text = None if call is None else self._texts.get(call.library or "")
+        return None if text is None else Program(text, which)
+
+    def trace(self, words: Sequence[Any]) -> Trace | None:
+        """Return the trace of a command; None if it has none."""
+        call = self.call(words)
+        if call is None or call.trace is None:
+            return None
+        if id(call) not in self._traces:
+            commands = [*map(encoded, call.trace)]
+            keys = (k for c in commands for k in keys_named(find(self.table, c), c) or ())
+            self._traces[id(call)] = Trace(commands, tuple(dict.fromkeys(keys)), call.shortened)
+        return self._traces[id(call)]
+
+    def is_bounded(self, words: Sequence[Any]) -> bool:
+        """Return whether the keys that a command may write are known without interpreting it."""
+        name = str(words[0]).upper()
+        if name not in SCRIPTS or name.endswith("_RO") or len(words) < 3 or self.trace(words):
+            return True
+        program = self.program(words)
+        return bool(program and writable(analysed(program.text), 0, self.table, ()) is not None)
+
+
+class ScriptedKeyspace(Keyspace):
+    """A keyspace in which scripts and functions run.
+
+    Attributes:
+        programs, transfers: Set by the model that creates the keyspace.
+        unbounded: A script may have written any key, including keys that this keyspace lacks.
+    """
+
+    programs: Programs
+    transfers: Transfers
+    unbounded = False
+    _named: Collection[bytes] = ()  # the keys of the running script's operation
+
+    def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
+        name = words[0].upper() if type(words[0]) is str else ""
+        if name == FUNCTION:
+            return self._function(words, seen)
+        if name in TRANSFERRING:
+            right = self.transfers.run(self, words, seen, known, times)
+            return super().run(words, seen, known, times) if right is None else right
+        if name not in SCRIPTS:
+            return super().run(words, seen, known, times)
+        command = encoded(words)
+        declared = keys_named(find(self.programs.table, command), command)
+        trace, program = self.programs.trace(words), self.programs.program(words)
+        if declared is None or self._was_refused(command, seen, trace, program):
+            return True
+        self._named = declared if trace is None else trace.keys
+        before = None if self.unchecked_results is None else self._copy_of(self._named)
+        done = None
+        if program is not None and not (trace and trace.shortened):
+            done = Interpretation(self, program, trace and trace.commands, times, self.note_use)
+            done.interpret(command, failed=is_error(seen))
+            if _may_be_aborted(seen):
+                done.allow_abort()
+        is_partial = done is None or done.stopped is not None or done.diverged
+        executed = trace.commands if trace else done.executed if done else ()
+        self.script_runs[words, times] = ScriptRun(executed, is_partial)
+        if done and self._contradicts(done, words, seen, known, traced=trace is not None):
+            return False
+        if is_partial and before is not None and self.unchecked_results is not None:
+            self.unchecked_results += (
+                predicted_results(before, trace.commands, program and program.text, times[0])
+                if trace
+                else [([*declared, *self.used], None)]
+            )
+        if trace is not None:
+            self._apply_trace(trace, len(done.executed) if done else 0, times)
+        elif name.endswith("_RO"):
+            pass
+        elif done is None:
+            self._give_up(None, "a script whose text was not recorded")
+        elif done.stopped is not None:
+            if known and not is_error(seen):
+                done.finish_unconditional(declared)
+            self._give_up(done.writable(declared), done.stopped)
+        return True
+
+    def _was_refused(
+        self, command: Command, seen: Any, trace: Trace | None, program: Program | None
+    ) -> bool:
+        """Return whether a script's error shows that it wrote nothing. A script can also return
+        such an error itself."""
+        if not is_error(seen) or seen[0][1] not in _REFUSED:
+            return False
+        if trace is not None:
+            entries = (find(self.programs.table, each) for each in trace.commands)
+            return not any(entry is not None and entry.write for entry in entries)
+        if program is None or not may_raise(seen[0][1].encode(), [program.text], command[3:]):
+            return True
+        declared = keys_named(find(self.programs.table, command), command) or ()
+        if not command[0].upper().endswith(b"_RO"):
+            self._named = declared
+            keys = writable(analysed(program.text), 0, self.programs.table, declared)
+            self._give_up(keys, AMBIGUOUS_ERROR)
+        return True
+
+    def _copy_of(self, keys: Iterable[bytes]) -> Keyspace:
+        copy = Keyspace(self.state.version, self.slack_ms)
+        copy.put_back({key: self.copy(key) for key in keys})
+        return copy
+
+    def _contradicts(
+        self, done: Interpretation, words: Any, seen: Any, known: bool, *, traced: bool
+    ) -> bool:
+        """Return whether the data cannot explain what a script did."""
+        if traced and not done.informed:  # any difference is one between implementations of Lua
+            return False
+        if done.diverged or done.stopped is not None or not known:
+            return done.diverged
+        self.expected = words, (expected := self.shown(words, done.reply))
+        if done.unordered is not None:
+            expected, seen = (as_today(decoded(done.unordered), r) for r in (expected, seen))
+        # Versions differ in the code that they give to a script's own error.
+        return expected != seen and not (is_error(expected) and is_error(seen))
+
+    def _apply_trace(self, trace: Trace, first: int, times: Times) -> None:
+        for position, command in enumerate(trace.commands[first:], first):
+            entry = find(self.commands, command)
+            if entry is None or position not in trace.shortened:
+                if entry is not None and entry.name in FLUSHES:
+                    self.note_use(self.keys)
+                self.apply(command, times)
+            elif entry.write:
+                self.forget(keys_named(entry, command) or (), "a long value in a script")
+
+    def _give_up(self, keys: Iterable[bytes] | None, reason: str) -> None:
+        """Forget the keys that the rest of a script may have written; None stands for all keys."""
+        if keys is None:
+            self.unbounded = self.has_unnamed_keys = True
+            keys = [*self._named, *self.state.values]
+        self.note_use(keys)
+        self.forget(keys, reason)
+
+    def note_use(self, keys: Iterable[bytes]) -> None:
+        """Keep a copy of keys that the running script is about to use without having named them."""
+        for key in keys:
+            if key not in self._named and key not in self.used:
+                self.used[key] = self.copy(key)
+
+    # --- libraries
+
+    def _function(self, words: Any, seen: Any) -> bool:
+        """Execute an operation on the libraries.
+
+        The pseudo key maps each name that the application has used to the SHA-1 of its code. Other
+        libraries may exist until a FUNCTION FLUSH. Each shard of a cluster has its own libraries,
+        so these are not checked.
+        """
+        held = self.state.values.get(LIBRARIES_KEY)
+        libraries = Hash(held if isinstance(held, Hash) else {})
+        action, *arguments = encoded(words[1:])
+        if action == b"LIST":
+            return _lists(libraries, encoded(seen))
+        if self.clustered:
+            self.forget([LIBRARIES_KEY], "FUNCTION in a cluster")
+            return True
+        if action == b"FLUSH":
+            libraries = Hash({_OTHERS: _DELETED})
+        else:
+            libraries[arguments[0]] = arguments[1] if action == b"LOAD" else _DELETED
+        self.unknown.discard(LIBRARIES_KEY)
+        self.state.put(LIBRARIES_KEY, libraries)
+        self.wrote([LIBRARIES_KEY], 0)
+        return True
+
+
+def _may_be_aborted(seen: Any) -> bool:
+    """Return whether a reply is an error with which a server may end a script between commands."""
+    return is_error(seen) and (seen[0][1] == "ERR" or seen[0][1] in _REFUSED)
+
+
+def _lists(libraries: Mapping[bytes, bytes], reply: Sequence[bytes]) -> bool:
+    """Return whether a list of names and SHA-1s agrees with what is known of the libraries."""
+    listed = dict(zip(reply[::2], reply[1::2], strict=True))
+    names = {*libraries, *listed} if _OTHERS in libraries else libraries.keys()
+    return all(listed.get(name, _DELETED) == libraries.get(name, _DELETED) for name in names)

@@ -1,0 +1,733 @@
+"""Rules for stream commands in the model of an application.
+
+Each rule first takes from the recorded reply what the server was free to choose: an id, how far it
+trimmed, which entries were idle. Then the engine executes the command, and the replies are
+compared. Idle times are never checked, so the engine's clock is always 0.
+`model_uncertain_streams` describes what remains unknown without a reply.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from targets.engine.datatypes.stream_reads import SERVED_AT_ONCE, read_options
+from targets.engine.datatypes.streams import (
+    AddOptions,
+    add_options,
+    after,
+    between,
+    id_text,
+    interval_end,
+    interval_start,
+    stream_id,
+)
+from targets.engine.execution import Call
+from targets.engine.frozen import copied
+from targets.engine.models.base import UNUSED_RNG
+from targets.engine.models.choices import rejects_arguments
+from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.models.replies import is_error
+from targets.engine.models.uncertain_streams import (
+    DURABLE,
+    UNKNOWN_OWNER,
+    is_ambiguous,
+    is_uncertain,
+    learn_ids,
+    may_be_trimmed,
+    note_present,
+    prune,
+    trim_through,
+)
+from targets.engine.parsing import INT64, integer
+from targets.engine.protocol import Context
+from targets.engine.resp import Command, Error, RefusedInScript
+from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
+from targets.engine.words import shortened
+
+Rule = Callable[["Keyspace", "Sent"], bool]
+_ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
+# The fields of XINFO STREAM that are the same on all nodes and versions.
+_STREAM_FIELDS: Final = (
+    "length", "last-generated-id", "max-deleted-entry-id", "entries-added", "first-entry",
+    "last-entry",
+)  # fmt: skip
+# The options of XCFGSET, as XINFO STREAM names them, with their largest values.
+_SETTINGS: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
+
+
+class _ContradictionError(Exception):
+    """No choice of the server explains the reply."""
+
+
+class _UndecidedError(Exception):
+    """The command depends on an uncertain part of the stream."""
+
+
+def _guarded(rule: Rule) -> Rule:
+    """Wrap a rule with the handling that all stream commands share."""
+
+    def run(keyspace: Keyspace, sent: Sent) -> bool:
+        values = keyspace.state.values
+        if is_error(sent.seen):  # NOGROUP and the like do not depend on uncertain parts
+            return keyspace.check(sent, time_ms=0)
+        before = {key: values[key] for key in sent.keys if is_uncertain(values.get(key))}
+        if not sent.entry.write:  # callers do not expect a read to change values in place
+            values.update({key: copied(value) for key, value in before.items()})
+        try:
+            right = rule(keyspace, sent)
+        except _ContradictionError:
+            right = False
+        except (_UndecidedError, Error) as e:  # the latter: arguments that the engine rejects
+            if not sent.entry.write:
+                values.update(before)
+            has_failed = isinstance(e, Error) and not sent.known
+            if has_failed and not rejects_arguments(sent.entry.name, e, known=False):
+                return True
+            return keyspace.skip(sent)
+        if not right and not sent.entry.write:
+            values.update(before)
+            return False
+        keyspace.written.update(before)
+        for key in before:
+            if type(stream := values.get(key)) is Stream and not prune(stream):
+                keyspace.forget([key], sent.entry.name)
+        return right
+
+    return run
+
+
+def _stream(keyspace: Keyspace, key: bytes) -> Stream:
+    """Return the stream at a key; a temporary empty one if the key holds none."""
+    value = keyspace.state.values.get(key)
+    return value if type(value) is Stream else Stream()
+
+
+def _check(
+    keyspace: Keyspace, sent: Sent, matches: Callable[[Any, Any], bool] | None = None
+) -> bool:
+    """Execute a command, and accept any id in place of a placeholder."""
+    unseen = [s.unseen for key in sent.keys if (s := _stream(keyspace, key)).unseen]
+    if matches is None and unseen:
+        return keyspace.check(sent, lambda a, b: _same(a, b, unseen[0]), time_ms=0)
+    return keyspace.check(sent, matches, time_ms=0)
+
+
+def _same(expected: Any, seen: Any, unseen: set[StreamId]) -> bool:
+    if expected == seen:
+        return True
+    if type(expected) is tuple and type(seen) is tuple and len(expected) == len(seen):
+        return all(_same(a, b, unseen) for a, b in zip(expected, seen, strict=True))
+    are_ids = all(type(each) is str and _ID.fullmatch(each) for each in (expected, seen))
+    return are_ids and _id(expected) in unseen and _id(seen) > _id(expected)
+
+
+# --- parts of recorded replies
+
+
+def _id(text: Any) -> StreamId:
+    found = _ID.fullmatch(text) if type(text) is str else None
+    if found is None:
+        raise _ContradictionError
+    return int(found[1]), int(found[2])
+
+
+def _array(seen: Any, least: int = 0) -> tuple[Any, ...]:
+    """Return the elements of an array, which must have at least so many."""
+    seen = () if seen is None else seen
+    if type(seen) is not tuple or len(seen) < least:
+        raise _ContradictionError
+    return seen
+
+
+def _ids(entries: Any) -> list[StreamId]:
+    """Return the ids in an array of entries, or of ids."""
+    return [_id(each if type(each) is str else _array(each, 1)[0]) for each in _array(entries)]
+
+
+def _map(seen: Any) -> dict[Any, Any]:
+    pairs = _array(seen)
+    return dict(zip(pairs[::2], pairs[1::2], strict=False))
+
+
+def _text(name: bytes) -> str:
+    return shortened(name.decode("latin-1"))
+
+
+def _require_unambiguous(stream: Stream, ids: Iterable[StreamId]) -> None:
+    if any(is_ambiguous(stream, entry_id) for entry_id in ids):
+        raise _UndecidedError
+
+
+# --- adding and trimming
+
+
+def _last_to_trim(stream: Stream, o: AddOptions) -> StreamId:
+    """Return the last id that exact trimming would remove; FIRST_ID if none."""
+    if o.strategy == b"MAXLEN":
+        excess = len(stream) - o.most
+        return stream.entries.peekitem(excess - 1)[0] if excess > 0 else FIRST_ID
+    earlier = stream.entries.irange(None, o.least, inclusive=(True, False), reverse=True)
+    return next(earlier, FIRST_ID)
+
+
+def _heeds_groups(stream: Stream, o: AddOptions) -> bool:
+    return o.policy in (b"ACKED", b"DELREF") and bool(stream.groups)
+
+
+def _trim_approximately(stream: Stream, o: AddOptions) -> None:
+    last = _last_to_trim(stream, o)
+    if last != FIRST_ID and _heeds_groups(stream, o):
+        raise _UndecidedError
+    stream.trimmable = max(stream.trimmable, last)
+
+
+def _require_exact_trimming(stream: Stream, o: AddOptions) -> None:
+    if _heeds_groups(stream, o) and is_uncertain(stream):
+        raise _UndecidedError
+    if o.strategy == b"MINID":
+        _require_unambiguous(stream, [o.least])
+
+
+def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
+    command, key = sent.command, sent.keys[0]
+    o = add_options(keyspace.state, command, adding=True)
+    stream = _stream(keyspace, key)
+    if o.at >= len(command):
+        raise _UndecidedError
+    if o.idempotent and not sent.known:
+        if o.id is not None:
+            return True  # it is refused unless the id is *
+        if stream.added:
+            raise _UndecidedError  # it may be a duplicate
+    word, generated = command[o.at], o.id is None or not o.id.exact
+    is_unseen = False
+    if sent.known and sent.seen is not None and generated:
+        entry_id = _id(sent.seen)
+        if o.idempotent and (entry_id <= stream.last_id or stream.last_id in stream.unseen):
+            _require_unambiguous(stream, [entry_id])
+            return True  # a duplicate
+        if o.id is None or (stream.last_id in stream.unseen and o.id.id[0] == entry_id[0]):
+            word = id_text(entry_id)
+    elif not sent.known and o.id is None:
+        # The placeholder must compare with the groups' positions and MINID as the real id does.
+        ahead = any(group.last_id > stream.last_id for group in stream.groups.values())
+        if ahead or (o.least > stream.last_id and not o.approximate):
+            raise _UndecidedError
+        word, is_unseen = id_text(after(stream.last_id) or LAST_ID), True
+    elif not sent.known and stream.last_id in stream.unseen:
+        raise _UndecidedError  # the id may have been too small
+    options = command[2 : o.at]
+    if o.approximate:
+        options = () if o.create else (b"NOMKSTREAM",)
+    elif o.strategy is not None:
+        _require_exact_trimming(stream, o)
+    added = stream.added
+    exact = (*command[:2], *options, word, *command[o.at + 1 :])
+    right = keyspace.check(sent._replace(command=exact), time_ms=0)
+    stream = _stream(keyspace, key)
+    if stream.added > added:
+        if is_unseen:
+            stream.unseen.add(stream.last_id)
+            if stream.last_id not in stream.entries:
+                raise _UndecidedError
+        if o.approximate:
+            _trim_approximately(stream, o)
+    return right
+
+
+def _xtrim(keyspace: Keyspace, sent: Sent) -> bool:
+    o = add_options(keyspace.state, sent.command, adding=False)
+    stream, seen = _stream(keyspace, sent.keys[0]), sent.seen
+    if not stream.entries:
+        return _check(keyspace, sent)
+    if sent.known and type(seen) is not int:
+        return False
+    unsure = stream.entries.bisect_right(stream.trimmable)
+    if not o.approximate:
+        _require_exact_trimming(stream, o)
+        return keyspace.check(
+            sent, lambda n, _: max(0, n - unsure) <= seen <= n, may_change_nothing=unsure > 0
+        )
+    if sent.known and seen == 0:
+        return True
+    if not sent.known:
+        _trim_approximately(stream, o)
+        keyspace.wrote(sent.keys, 0, sent.keys)
+        return True
+    if _heeds_groups(stream, o):
+        raise _UndecidedError
+    most = stream.entries.bisect_right(_last_to_trim(stream, o))
+    if not 0 < seen <= most:
+        return False
+    if unsure:  # the removed entries followed those that were gone already
+        stream.trimmable = stream.entries.peekitem(min(unsure + seen, most) - 1)[0]
+    trim_through(stream, stream.entries.peekitem(seen - 1)[0])
+    keyspace.wrote(sent.keys, 0)
+    return True
+
+
+# --- reading entries
+
+
+class _Range(NamedTuple):
+    first: StreamId
+    last: StreamId
+    most: int  # 0: no limit
+    reverse: bool = False
+
+
+def _observe_range(stream: Stream, asked: _Range, seen: Sequence[StreamId] | None) -> None:
+    """Learn from the ids that a range has returned (None: no reply) how far the stream was trimmed,
+    and its unseen ids."""
+    first, last, most, reverse = asked
+    if stream.trimmable != FIRST_ID and first <= stream.trimmable:
+        if seen is None:
+            raise _UndecidedError
+        held = between(stream, first, last)
+        gone = len(held) - len(seen)
+        if most and len(seen) == most:  # the limit hides how many entries the range has
+            if reverse:
+                gone = 0
+            elif any(each in stream.unseen for each in held if each <= stream.trimmable):
+                raise _UndecidedError
+            else:
+                gone = sum(each < seen[0] and each <= stream.trimmable for each in held)
+        if gone < 0 or (gone and held[gone - 1] > stream.trimmable):
+            raise _ContradictionError
+        if gone:
+            trim_through(stream, held[gone - 1])
+        if seen and len(seen) <= len(held):
+            note_present(stream, held[-len(seen)] if reverse else held[gone])
+    if stream.unseen and seen:
+        pairs = zip(between(stream, first, last, most, reverse=reverse), seen, strict=False)
+        real = {old: new for old, new in pairs if old in stream.unseen}
+        if real and not learn_ids(stream, real):
+            raise _ContradictionError
+
+
+def _xrange(keyspace: Keyspace, sent: Sent) -> bool:
+    command, stream = sent.command, _stream(keyspace, sent.keys[0])
+    if sent.known and is_uncertain(stream):
+        reverse = sent.entry.name == "XREVRANGE"
+        low, high = (command[3], command[2]) if reverse else command[2:4]
+        counted = len(command) == 6 and command[4].upper() == b"COUNT" and command[5].isdigit()
+        most = int(command[5]) if counted else 0
+        if len(command) > 4 and not most:
+            raise _UndecidedError
+        asked = _Range(interval_start(low), interval_end(high), most, reverse)
+        # A bound just below a placeholder, as in "(last seen id", precedes the real id, too.
+        below = stream_id(low[1:]) if low[:1] == b"(" else asked.first
+        _require_unambiguous(stream, [below, asked.last])
+        _observe_range(stream, asked, _ids(sent.seen))
+    return keyspace.check(sent, time_ms=0)
+
+
+def is_refused_in_script(keyspace: Keyspace, command: Command) -> bool:
+    """Return whether a script may not execute a write that a client could. MONITOR shows the
+    command all the same."""
+    if command[0].upper() != b"XREADGROUP":
+        return False
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
+    call.in_script = True
+    try:
+        read_options(call, command, in_group=True)
+    except Error as e:
+        return isinstance(e, RefusedInScript)
+    return False
+
+
+def _has_several_ids(keys: Sequence[bytes], ids: Sequence[bytes]) -> bool:
+    """Return whether a read names some stream with different ids."""
+    return len(set(keys)) < len(set(zip(keys, ids, strict=True)))
+
+
+def _xread(keyspace: Keyspace, sent: Sent) -> bool:
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
+    o = read_options(call, sent.command, in_group=sent.entry.write)
+    if b"$" in o.ids:  # it refers to the time of the call, not to that of the reply
+        raise _UndecidedError
+    if o.block_ms is not None and o.group is None and _has_several_ids(o.keys, o.ids):
+        raise _UndecidedError  # Redis 7.0 waits for the first id only, later versions for each
+    replies = dict(_array(each, 2)[:2] for each in _array(sent.seen)) if sent.known else {}
+    most = o.most
+    if (
+        o.block_ms is not None
+        and not most
+        and SERVED_AT_ONCE in map(len, map(_array, replies.values()))
+    ):
+        most = SERVED_AT_ONCE  # the default for a client that was blocked
+        sent = sent._replace(command=(sent.command[0], b"COUNT", b"%d" % most, *sent.command[1:]))
+    groups: dict[bytes, Group] = {}
+    for key, word in zip(o.keys, o.ids, strict=True):
+        stream = _stream(keyspace, key)
+        group = None if o.group is None else stream.groups.get(o.group[0])
+        if group is not None:
+            groups[key] = group
+        if not is_uncertain(stream) or (o.group is not None and group is None):
+            continue
+        if word == b"+" or o.keys.count(key) > 1:
+            raise _UndecidedError
+        entries = _array(replies.get(_text(key))) if sent.known else None
+        start = group.last_id if group is not None and word == b">" else stream_id(word)
+        if word != b">":
+            _require_unambiguous(stream, [start])
+        if group is not None and o.group is not None and word != b">":
+            _observe_history(stream, group, o.group[1], _Range(start, LAST_ID, most), entries)
+        elif (first := after(start)) is not None:
+            seen = None if entries is None else _ids(entries)
+            _observe_range(stream, _Range(first, LAST_ID, most), seen)
+    if o.group is None:
+        return keyspace.check(sent, time_ms=0)
+    return _as_consumer(keyspace, sent, groups, o.group[1])
+
+
+def _xreadgroup(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute XREADGROUP. With CLAIM, it first returns idle pending entries, and each entry has
+    its idle time and delivery count."""
+    command = sent.command
+    words = [word.upper() for word in command]
+    end = words.index(b"STREAMS", 4) if b"STREAMS" in words[4:] else 0
+    if words[1] != b"GROUP" or b"CLAIM" not in words[4:end]:
+        return _xread(keyspace, sent)
+    at = words.index(b"CLAIM", 4)
+    plain = (*command[:at], *command[at + 2 :])
+    call = Call(keyspace.state, keyspace.commands, Context(0, UNUSED_RNG))
+    o = read_options(call, plain, in_group=True)
+    groups = [_stream(keyspace, key).groups.get(command[2]) for key in o.keys]
+    if None in groups:
+        return _xread(keyspace, sent._replace(command=plain))
+    if _has_several_ids(o.keys, o.ids):
+        raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
+    replies = [_array(each, 2) for each in _array(sent.seen)] if sent.known else []
+    for key, word, group in zip(o.keys, o.ids, filter(None, groups), strict=True):
+        entries = replies.pop(0)[1] if replies and replies[0][0] == _text(key) else None
+        claimed = 0
+        if word == b">" and group.pending:
+            if not sent.known:
+                raise _UndecidedError
+            claimed = _take_over(_stream(keyspace, key), group, command[3], _array(entries))
+            keyspace.wrote([key], 0, [key])
+        if o.most and claimed >= o.most:
+            continue
+        rest = tuple(_array(entry, 2)[:2] for entry in _array(entries)[claimed:])
+        seen = ((_text(key), rest),) if rest or word != b">" else None
+        options = (b"COUNT", b"%d" % max(0, o.most - claimed), *[b"NOACK"] * (not o.acknowledge))
+        alone = (*command[:4], *options, b"STREAMS", key, word)
+        if not _xread(keyspace, sent._replace(command=alone, keys=[key], seen=seen)):
+            return False
+    return not replies
+
+
+def _take_over(stream: Stream, group: Group, consumer: bytes, entries: Sequence[Any]) -> int:
+    """Give a consumer the pending entries in a reply to XREADGROUP CLAIM; return their number."""
+    ids = _ids(entries)
+    _require_unambiguous(stream, ids)
+    claimed = 0
+    for entry_id, entry in zip(ids, entries, strict=True):
+        pending = group.pending.get(entry_id)
+        if entry_id > group.last_id and _array(entry, 4)[2:] == (0, 0):  # as new entries have
+            if pending is not None and (pending.count_varies or not pending.count):
+                raise _UndecidedError
+            break
+        if pending is None or entry_id not in stream.entries:
+            raise _ContradictionError
+        note_present(stream, entry_id)
+        pending.consumer, pending.count_varies = consumer, True
+        group.consumers[consumer] = DURABLE
+        claimed += 1
+    return claimed
+
+
+def _observe_history(
+    stream: Stream, group: Group, consumer: bytes, asked: _Range, entries: Sequence[Any] | None
+) -> None:
+    """Learn from a consumer's reading of its own pending entries, which follow `asked.first`."""
+    later = list(group.pending.irange(asked.first, inclusive=(False, True)))
+    if entries is None:
+        for entry_id in later:
+            group.pending[entry_id].count_varies = True
+        return
+    seen = _ids(entries)
+    _identify(stream, entries)
+    for entry_id, entry in zip(seen, entries, strict=True):
+        if _array(entry, 2)[1] is None and may_be_trimmed(stream, entry_id):
+            trim_through(stream, entry_id)
+        pending = group.pending.get(entry_id)
+        if pending is not None and pending.consumer == UNKNOWN_OWNER:
+            pending.consumer = consumer
+
+
+def _identify(stream: Stream, entries: Sequence[Any]) -> None:
+    """Learn the unseen ids of some entries of a reply, each from its position and fields."""
+    for entry_id, entry in zip(_ids(entries), entries, strict=True):
+        if not is_ambiguous(stream, entry_id):
+            continue
+        fields = None if type(entry) is str else _array(entry, 2)[1]
+        found = []
+        for old in stream.entries.irange(None, entry_id, reverse=True):
+            if old not in stream.unseen:
+                break
+            if fields in (None, tuple(map(_text, stream.entries[old]))):
+                found.append(old)
+        # Without fields, the id may be that of a deleted entry.
+        if fields is None or len(found) != 1 or not learn_ids(stream, {found[0]: entry_id}):
+            raise _UndecidedError
+
+
+# --- consumer groups
+
+
+def _as_consumer(
+    keyspace: Keyspace, sent: Sent, groups: Mapping[bytes, Group], name: bytes
+) -> bool:
+    """Execute a command of a consumer. Versions differ in whether it creates a consumer that gets
+    no entries, and in whether they replicate that."""
+    marks = {key: group.consumers.get(name) for key, group in groups.items()}
+    right = _check(keyspace, sent)
+    for key, group in groups.items():
+        durable = marks[key] == DURABLE or any(p.consumer == name for p in group.pending.values())
+        group.consumers[name] = DURABLE if durable else 0
+        if group.consumers[name] != marks[key]:
+            keyspace.written.add(key)
+    return right
+
+
+def _claim(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute XCLAIM or XAUTOCLAIM. The reply tells which entries were idle for long enough."""
+    command, key = sent.command, sent.keys[0]
+    stream, automatic = _stream(keyspace, key), sent.entry.name == "XAUTOCLAIM"
+    group = stream.groups.get(command[2])
+    if group is None:
+        return _check(keyspace, sent)
+    if not keyspace.state.version.since((7, 0), (0, 0)):  # 6.2 claims deleted entries
+        raise _UndecidedError
+    claimed: Sequence[Any] = ()
+    if sent.known:
+        claimed = _array(_array(sent.seen, 3)[1] if automatic else sent.seen)
+        _identify(stream, claimed)
+    ids = _claim_candidates(stream, group, sent)
+    for entry_id in _ids(sent.seen[2]) if automatic and sent.known else ():
+        _require_unambiguous(stream, [entry_id])
+        if may_be_trimmed(stream, entry_id):
+            trim_through(stream, entry_id)
+    for entry_id in _ids(claimed):
+        note_present(stream, entry_id)
+        if entry_id in group.pending:
+            group.pending[entry_id].time_ms = -INT64
+    if not (automatic and sent.known) and any(may_be_trimmed(stream, each) for each in ids):
+        raise _UndecidedError
+    by_idle_time = command[4].isdigit() and int(command[4]) > 0
+    if by_idle_time and not automatic and len(set(ids)) < len(ids):
+        raise _UndecidedError
+    if by_idle_time and not sent.known:
+        # How many deleted entries XAUTOCLAIM reaches depends on how many it claims.
+        if automatic and any(each not in stream.entries for each in ids):
+            raise _UndecidedError
+        for pending in filter(None, map(group.pending.get, ids)):
+            pending.count_varies = True
+            if pending.consumer != command[3]:
+                pending.consumer = UNKNOWN_OWNER
+                group.consumers[UNKNOWN_OWNER] = 0
+        keyspace.written.add(key)
+    right = _as_consumer(keyspace, sent, {key: group}, command[3])
+    if not automatic and b"FORCE" in map(bytes.upper, command):  # versions start at 0 or 1
+        for pending in filter(None, map(group.pending.get, ids)):
+            pending.count_varies = True
+    return right
+
+
+def _claim_candidates(stream: Stream, group: Group, sent: Sent) -> list[StreamId]:
+    """Return the ids that a claim may examine."""
+    command = sent.command
+    if sent.entry.name == "XAUTOCLAIM":
+        start = interval_start(command[5])
+        _require_unambiguous(stream, [start])
+        return [] if sent.known else list(group.pending.irange(start))
+    end = next((i for i in range(5, len(command)) if command[i].isalpha()), len(command))
+    ids = [stream_id(word) for word in command[5:end]]
+    _require_unambiguous(stream, ids)
+    if stream.unseen and b"LASTID" in map(bytes.upper, command[end:]):
+        raise _UndecidedError
+    return ids
+
+
+def _by_ids(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute a command that acknowledges, releases or deletes the entries that it names."""
+    command, name = sent.command, sent.entry.name
+    stream = _stream(keyspace, sent.keys[0])
+    if not is_uncertain(stream):
+        return _check(keyspace, sent)
+    words = command[3:] if name == "XACK" else command[2:]
+    if name not in ("XACK", "XDEL"):
+        at = next((i for i in range(2, len(command)) if command[i].upper() == b"IDS"), 0)
+        words = command[at + 2 : at + 2 + integer(command[min(at + 1, len(command) - 1)])]
+    ids = [stream_id(word) for word in words]
+    group = stream.groups.get(command[2])
+    if name != "XACK" or (group is not None and not stream.unseen.isdisjoint(group.pending)):
+        _require_unambiguous(stream, ids)
+    if name == "XDEL" and sent.known and sent.seen == len(ids):
+        note_present(stream, min(ids))
+    elif name != "XACK" and any(may_be_trimmed(stream, each) for each in ids):
+        raise _UndecidedError
+    return _check(keyspace, sent)
+
+
+def _xsetid(keyspace: Keyspace, sent: Sent) -> bool:
+    stream = _stream(keyspace, sent.keys[0])
+    if stream.unseen or stream.trimmable != FIRST_ID:
+        raise _UndecidedError
+    return _check(keyspace, sent)
+
+
+def _xcfgset(keyspace: Keyspace, sent: Sent) -> bool:
+    stream, options = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
+    if type(stream) is not Stream:
+        return not sent.known
+    names = [word.decode("latin-1").lower() for word in options[::2]]
+    given = dict(zip(names, map(integer, options[1::2]), strict=False))
+    is_valid = all(0 < value <= _SETTINGS.get(name, 0) for name, value in given.items())
+    if 2 * len(given) == len(options) and is_valid:
+        stream.settings = tuple(sorted({**dict(stream.settings), **given}.items()))
+        keyspace.wrote(sent.keys, 0, sent.keys)
+    elif sent.known or not given.keys() <= _SETTINGS.keys():
+        raise _UndecidedError
+    return True
+
+
+def _xidmprecord(keyspace: Keyspace, sent: Sent) -> bool:
+    """Accept XIDMPRECORD, which changes only the idempotency records. No command reads these."""
+    return not sent.known or type(keyspace.state.values.get(sent.keys[0])) is Stream
+
+
+def _position_group(keyspace: Keyspace, sent: Sent) -> bool:
+    if sent.command[4] != b"$":
+        position = stream_id(sent.command[4], strict=False)
+        _require_unambiguous(_stream(keyspace, sent.keys[0]), [position])
+    return _check(keyspace, sent)
+
+
+def _create_consumer(keyspace: Keyspace, sent: Sent) -> bool:
+    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+    is_new = group is not None and sent.command[4] not in group.consumers
+    right = _check(keyspace, sent)
+    if group is not None and is_new:  # otherwise nothing may have been replicated
+        group.consumers[sent.command[4]] = DURABLE
+    return right
+
+
+def _delete_consumer(keyspace: Keyspace, sent: Sent) -> bool:
+    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+    if group is not None and UNKNOWN_OWNER in group.consumers:
+        raise _UndecidedError
+    return _check(keyspace, sent)
+
+
+# --- introspection
+
+
+def _observe_length(stream: Stream, length: Any) -> None:
+    if stream.trimmable == FIRST_ID or type(length) is not int:
+        return
+    gone = len(stream) - length
+    if not 0 <= gone <= stream.entries.bisect_right(stream.trimmable):
+        raise _ContradictionError
+    if gone:
+        trim_through(stream, stream.entries.peekitem(gone - 1)[0])
+    stream.trimmable = FIRST_ID
+
+
+def _xlen(keyspace: Keyspace, sent: Sent) -> bool:
+    if sent.known:
+        _observe_length(_stream(keyspace, sent.keys[0]), sent.seen)
+    return _check(keyspace, sent)
+
+
+def _xinfo_stream(keyspace: Keyspace, sent: Sent) -> bool:
+    if not sent.known:
+        return True
+    stream, seen = _stream(keyspace, sent.keys[0]), _map(sent.seen)
+    _observe_length(stream, seen.get("length"))
+
+    def matches(reply: Any, _: Any) -> bool:
+        expected = _map(reply)
+        names = [name for name in _STREAM_FIELDS if name in expected and name in seen]
+        if any(seen.get(name, value) != value for name, value in stream.settings):
+            return False
+        return "length" in seen and all(_same(expected[n], seen[n], stream.unseen) for n in names)
+
+    return _check(keyspace, sent, matches)
+
+
+def _xinfo_consumers(keyspace: Keyspace, sent: Sent) -> bool:
+    """Check the consumers' pending counts, and that no durable consumer is missing. There may be
+    more consumers: a blocked XREADGROUP creates one long before it takes effect."""
+    group = _stream(keyspace, sent.keys[0]).groups.get(sent.command[3])
+    if group is None:
+        return _check(keyspace, sent)
+
+    def counts(reply: Any) -> dict[Any, Any]:
+        return {each.get("name"): each.get("pending") for each in map(_map, _array(reply))}
+
+    def matches(reply: Any, recorded: Any) -> bool:
+        expected, seen = counts(reply), counts(recorded)
+        unowned = expected.pop(_text(UNKNOWN_OWNER), 0)
+        durable = {_text(name) for name, mark in group.consumers.items() if mark == DURABLE}
+        return durable <= seen.keys() and all(
+            seen.get(name, 0) in range(least := expected.get(name, 0), least + unowned + 1)
+            for name in {*expected, *seen}
+        )
+
+    return _check(keyspace, sent, matches)
+
+
+def _xpending(keyspace: Keyspace, sent: Sent) -> bool:
+    command, stream = sent.command, _stream(keyspace, sent.keys[0])
+    group = stream.groups.get(command[2])
+    if group is None or not sent.known:
+        return _check(keyspace, sent)
+    unowned = UNKNOWN_OWNER in group.consumers
+    if len(command) == 3:
+        parts = 3 if unowned else 4
+        return _check(
+            keyspace, sent, lambda a, b: _same(a[:parts], _array(b)[:parts], stream.unseen)
+        )
+    if command[3].upper() == b"IDLE" or len(command) < 6 or (unowned and len(command) > 6):
+        raise _UndecidedError
+    _require_unambiguous(stream, [interval_start(command[3]), interval_end(command[4])])
+
+    def same_entry(expected: Any, seen: Any) -> bool:
+        pending = group.pending[_id(expected[0])]
+        return (
+            _same(expected[0], _array(seen, 4)[0], stream.unseen)
+            and (pending.consumer == UNKNOWN_OWNER or expected[1] == seen[1])
+            and (pending.count_varies or expected[3] == seen[3])
+        )
+
+    return _check(
+        keyspace, sent, lambda a, b: len(a) == len(_array(b)) and all(map(same_entry, a, b))
+    )
+
+
+_RULES: Final[Mapping[str, Rule]] = {
+    "XADD": _xadd,
+    "XTRIM": _xtrim,
+    "XLEN": _xlen,
+    "XSETID": _xsetid,
+    "XCFGSET": _xcfgset,
+    "XIDMPRECORD": _xidmprecord,
+    "XREAD": _xread,
+    "XREADGROUP": _xreadgroup,
+    "XPENDING": _xpending,
+    "XINFO|STREAM": _xinfo_stream,
+    "XINFO|GROUPS": _check,
+    "XINFO|CONSUMERS": _xinfo_consumers,
+    "XGROUP|CREATECONSUMER": _create_consumer,
+    "XGROUP|DELCONSUMER": _delete_consumer,
+    **dict.fromkeys(("XGROUP|CREATE", "XGROUP|SETID"), _position_group),
+    **dict.fromkeys(("XRANGE", "XREVRANGE"), _xrange),
+    **dict.fromkeys(("XCLAIM", "XAUTOCLAIM"), _claim),
+    **dict.fromkeys(("XACK", "XACKDEL", "XDEL", "XDELEX", "XNACK"), _by_ids),
+}
+STREAM_RULES: Final = {name: _guarded(rule) for name, rule in _RULES.items()}

@@ -1,0 +1,230 @@
+"""MOVE, COPY with DB, and SWAPDB, which carry values from one database to another.
+
+Each database has its own keyspace, so such a command is one operation in each. The two operations
+share a route: the source leaves a copy of its value there, and the destination takes it. As long as
+a route has no value, the destination's key becomes unknown.
+
+DUMP and RESTORE use a route in the same way, if the engine cannot parse the payload.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any, Final
+
+from targets.engine.frozen import Deadline, Frozen
+from targets.engine.models.keyspace import Copy, Keyspace, Times, decoded
+from targets.engine.models.replies import is_error, reply_of
+from targets.engine.resp import Command
+from targets.engine.serialization import rdb
+from targets.engine.values import VectorSet
+from targets.engine.words import encoded
+
+RECEIVE: Final = "(receive)"  # with a route's number and a key: the destination's operation
+EXCHANGE: Final = "(exchange)"  # with the numbers of two routes, and keys: one side of SWAPDB
+TRANSFERRING: Final = frozenset(
+    {"MOVE", "COPY", "DUMP", "RESTORE", RECEIVE.upper(), EXCHANGE.upper()}
+)
+_ABSENT: Final = Copy(None, None, False)
+_PLACEHOLDER: Final = b"(restored value)"
+_UNKNOWN: Final = Copy(None, None, True)
+
+
+@dataclass
+class _Route:
+    """The way of one command's values to another database.
+
+    Attributes:
+        name: The command.
+        replaces: The command overwrites a key that exists.
+        succeeded: The reply shows that the value was transferred.
+        values: What the source's keys held.
+        blocked: Whether the destination's key existed; None if that is unknown.
+    """
+
+    name: str
+    replaces: bool = True
+    succeeded: bool = True
+    values: dict[bytes, Copy] | None = None
+    blocked: bool | None = None
+
+
+def _target(command: Command) -> tuple[int, bytes, bool] | None:
+    """Return the database and key of a command's destination, and whether it replaces that key."""
+    name, options = command[0].upper(), [word.upper() for word in command[3:]]
+    if name == b"MOVE" and len(command) == 3 and command[2].isdigit():
+        return int(command[2]), command[1], False
+    numbers = [number for option, number in pairwise(options) if option == b"DB"]
+    is_plain = len(options) == 2 + options.count(b"REPLACE")
+    if name == b"COPY" and len(numbers) == 1 and numbers[0].isdigit() and is_plain:
+        return int(numbers[0]), command[2], b"REPLACE" in options
+    return None
+
+
+class Transfers:
+    """The routes of a history.
+
+    Attributes:
+        recording: Executing an operation updates its route. Otherwise routes are constant, as a
+            search needs them.
+    """
+
+    def __init__(self) -> None:
+        self.recording = False
+        self._routes: list[_Route] = []
+        self._sources: dict[tuple[Command, Times], _Route | None] = {}  # None: in one database
+        self._payloads: dict[bytes, _Route] = {}
+
+    def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
+        """Return the database and key to which a command moves or copies, if it names them."""
+        found = _target(encoded(words)) if str(words[0]).upper() in TRANSFERRING else None
+        return None if found is None else (str(found[0]), found[1])
+
+    def add(self, words: Sequence[Any], reply: Any, times: Times, database: str) -> Any:
+        """Add an executed command that has a `target`; `reply` is None if it was not seen. Return
+        the words of the destination's operation; None if no other database has changed."""
+        command = encoded(words)
+        found = _target(command)
+        assert found is not None
+        if str(found[0]) == database:
+            self._sources[command, times] = None
+        if str(found[0]) == database or reply == 0 or is_error(reply):
+            return None
+        route = _Route(str(words[0]).upper(), replaces=found[2], succeeded=reply is not None)
+        self._sources[command, times] = route
+        self._routes.append(route)
+        return RECEIVE, str(len(self._routes) - 1), *decoded((found[1],))
+
+    def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
+        """Add a SWAPDB; return the words of its operations in the two databases."""
+        one, other = str(len(self._routes)), str(len(self._routes) + 1)
+        self._routes += _Route("SWAPDB"), _Route("SWAPDB")
+        names = decoded(tuple(sorted(keys)))
+        return (EXCHANGE, one, other, *names), (EXCHANGE, other, one, *names)
+
+    def unparsed_payload(self, words: Sequence[Any]) -> str | None:
+        """Return the payload of a RESTORE as a reply shows it, if the engine cannot parse it."""
+        if str(words[0]).upper() != "RESTORE" or len(words) < 4:
+            return None
+        (payload,) = encoded(words[3:4])
+        if rdb.is_dump(payload, any_version=True):
+            try:
+                rdb.parse_dump(payload)
+            except rdb.Malformed:
+                return str(reply_of(("DUMP",), payload))
+        return None
+
+    def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Times) -> None:
+        """Add a RESTORE whose `unparsed_payload` a DUMP has returned."""
+        route = self._sources.get((encoded(dump), dump_times))
+        if route is None:
+            route = self._sources[encoded(dump), dump_times] = _Route("RESTORE")
+            self._routes.append(route)
+        self._payloads[encoded(words)[3]] = route
+
+    def contents(self) -> Hashable:
+        """Return a value that differs whenever the routes do."""
+        return tuple(
+            (route.blocked, *((key, _comparable(c)) for key, c in (route.values or {}).items()))
+            for route in self._routes
+        )
+
+    def clear_values(self) -> None:
+        for route in self._routes:
+            route.values = route.blocked = None
+
+    # --- execution
+
+    def run(
+        self, keyspace: Keyspace, words: Any, seen: Any, known: bool, times: Times
+    ) -> bool | None:
+        """Execute a command of `TRANSFERRING`; return whether its reply is right, or None if the
+        keyspace has to execute it."""
+        command = encoded(words)
+        if words[0] == RECEIVE:
+            self._receive(keyspace, self._routes[int(words[1])], command[2], times)
+            return True
+        if words[0] == EXCHANGE:
+            leaving, arriving = (self._routes[int(number)] for number in words[1:3])
+            self._export(keyspace, leaving, command[3:], times)
+            for key in command[3:]:
+                _store(keyspace, key, (arriving.values or {}).get(key, _UNKNOWN), arriving.name)
+            return True
+        if command[0].upper() == b"RESTORE":
+            return self._restore(keyspace, command, seen, known, times)
+        if command[0].upper() == b"DUMP" and (route := self._sources.get((command, times))):
+            self._export(keyspace, route, command[1:], times)
+        if _target(command) is None:
+            return None
+        if (command, times) not in self._sources:
+            return True if seen == 0 else None
+        route = self._sources[command, times]
+        if route is not None:
+            return self._send(keyspace, route, command[1], times)
+        if command[0].upper() == b"MOVE":  # it fails
+            return True
+        replace = [word for word in words[3:] if str(word).upper() == "REPLACE"]
+        return keyspace.run((*words[:3], *replace), seen, known, times)
+
+    def _restore(
+        self, keyspace: Keyspace, command: Command, seen: Any, known: bool, times: Times
+    ) -> bool | None:
+        route = self._payloads.get(command[3]) if len(command) > 3 else None
+        (source,) = route.values.values() if route and route.values else (_UNKNOWN,)
+        if source.value is None:
+            return None
+        key, stand_in = command[1], (*command[:3], rdb.dump(_PLACEHOLDER), *command[4:])
+        right = keyspace.run(decoded(stand_in), seen, known, times)
+        if keyspace.state.values.get(key) == _PLACEHOLDER:
+            keyspace.put_back({key: source._replace(end=keyspace.state.expires.get(key))})
+        return right
+
+    def _export(
+        self, keyspace: Keyspace, route: _Route, keys: Sequence[bytes], times: Times
+    ) -> None:
+        if route.name != "RESTORE":  # DUMP is a read, which must change nothing
+            _expire(keyspace, keys, times)
+        if self.recording:
+            route.values = {key: keyspace.copy(key) for key in keys}
+
+    def _send(self, keyspace: Keyspace, route: _Route, key: bytes, times: Times) -> bool:
+        self._export(keyspace, route, [key], times)
+        if key not in keyspace.state and key not in keyspace.unknown:
+            return not route.succeeded
+        if route.name == "MOVE" and (route.succeeded or not route.blocked):
+            is_gone = route.succeeded or route.blocked is False
+            _store(keyspace, key, _ABSENT if is_gone else _UNKNOWN, route.name)
+        return True
+
+    def _receive(self, keyspace: Keyspace, route: _Route, key: bytes, times: Times) -> None:
+        _expire(keyspace, [key], times)
+        blocked = None if key in keyspace.unknown else key in keyspace.state
+        if self.recording:
+            route.blocked = blocked
+        (value,) = (route.values or {key: _UNKNOWN}).values()
+        if not route.succeeded:
+            is_refused = route.name == "COPY" and type(value.value) is VectorSet
+            if value == _ABSENT or is_refused or (blocked and not route.replaces):
+                return
+            if blocked is None and not route.replaces:
+                value = _UNKNOWN
+        _store(keyspace, key, value, route.name)
+
+
+def _expire(keyspace: Keyspace, keys: Iterable[bytes], times: Times) -> None:
+    keyspace.expire([key for key in keys if keyspace.state.is_expired(key, times[0])])
+
+
+def _store(keyspace: Keyspace, key: bytes, value: Copy, name: str) -> None:
+    if value.unknown:
+        keyspace.forget([key], name)
+    else:
+        keyspace.put_back({key: value})
+        keyspace.written.add(key)
+
+
+def _comparable(copy: Copy) -> Hashable:
+    earliest = copy.end.earliest if isinstance(copy.end, Deadline) else None
+    return None if copy.value is None else Frozen(copy.value), earliest, copy.end, copy.unknown

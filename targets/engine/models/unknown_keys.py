@@ -1,0 +1,99 @@
+"""Commands on keys of unknown value in the model of an application.
+
+Every reply fits such a key. It becomes known again when a command replaces it regardless of its
+value, or when a reply shows all of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from targets.engine.execution import Call
+from targets.engine.frozen import Deadline
+from targets.engine.models.base import UNUSED_RNG
+from targets.engine.models.changes import EMPTY_IF_ABSENT, deleted_all
+from targets.engine.models.choices import destinations
+from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
+from targets.engine.models.replies import capitals, is_error, is_shortened
+from targets.engine.protocol import Context
+
+# What fixes a key whole, whatever it held: the key is as after this command on an absent one.
+_FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
+_BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
+_SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
+
+
+def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
+    """Execute a command of which some key may hold anything, and learn what it reveals."""
+    name, keys, seen = sent.entry.name, sent.keys, sent.seen
+    if _fixes(sent):
+        held = sum(key in keyspace.state.values for key in set(keys))
+        unknown = keyspace.unknown.intersection(keys)
+        keyspace.unknown -= unknown
+        keyspace.written.update(keys)
+        if sent.known and deleted_all(name, seen, held, len(unknown)):
+            keyspace.break_watches(unknown)
+        return keyspace.check(sent._replace(known=False))
+    made = _made_by(name, sent.command, seen) if sent.known else None
+    if name == "HGETALL" and keyspace.fields_expire:
+        return True  # it shows neither the fields' TTLs nor whether expired fields remain
+    if made is None:
+        if sent.entry.write and not is_error(seen):
+            keyspace.forget(destinations(name, keys), _reason(keyspace, keys))
+        return True
+    keyspace.unknown.difference_update(keys)
+    if made:
+        Call(keyspace.state, keyspace.commands, Context(sent.called, UNUSED_RNG)).run(made)
+        keyspace.state.expires[made[1]] = Deadline.of(sent.called, NEVER_MS)
+    keyspace.written.update(keys)
+    if sent.entry.write:
+        keyspace.break_watches(keys)
+    return True
+
+
+def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
+    """Return the command that has made one of some keys unknown, if it is recorded."""
+    unknown, reasons = keyspace.unknown, keyspace.reasons
+    return next((reasons[key] for key in keys if key in unknown and key in reasons), "")
+
+
+def _fixes(sent: Sent) -> bool:
+    """Return whether a command has fixed its keys whole, whatever they held."""
+    if is_error(sent.seen):
+        return False
+    if sent.entry.name == "SETNX":
+        return bool(sent.known and sent.seen == 1)
+    conditions = _BY_OLD_VALUE & capitals(sent.words[3:])
+    was_absent = conditions == {"NX"} and sent.known and sent.seen == "OK"
+    return sent.entry.name in _FIXING and (not conditions or was_absent)
+
+
+def _made_by(name: str, command: tuple[bytes, ...], seen: Any) -> tuple[bytes, ...] | None:
+    """Return the command that makes a key what a reply has shown of it whole, () if it is absent;
+    None if the reply does not tell. A long text is not shown whole."""
+    if len(command) < 2 or is_error(seen):
+        return None
+    key = command[1]
+    if name == "TYPE":
+        return () if seen == "none" else None
+    if name in EMPTY_IF_ABSENT:
+        return () if seen == 0 and len(command) == 2 else None
+    if name == "GET" and seen is None:
+        return ()
+    if name in _SUMS:
+        return b"SET", key, str(seen).encode()
+    shown = (seen,) if name == "GET" else seen
+    if not isinstance(shown, tuple) or not all(type(s) is str for s in shown):
+        return None
+    if any(map(is_shortened, shown)):
+        return None
+    content = [text.encode("latin-1", "replace") for text in shown]
+    if name == "GET":
+        return b"SET", key, *content
+    whole = {"SMEMBERS": b"SADD", "HGETALL": b"HSET"}.get(name)
+    if name == "LRANGE" and command[2:] == (b"0", b"-1"):
+        whole = b"RPUSH"
+    if whole is None:
+        return None
+    return (whole, key, *content) if content else ()

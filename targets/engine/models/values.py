@@ -1,0 +1,82 @@
+"""Which values commands put into keys, and which values replies show: enough to tell whether a
+value was ever given to a key, without knowing in which state a server was."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from targets.engine.models.base import WATCH
+from targets.engine.models.keyspace import FLUSHES, OTHER
+from targets.engine.models.replies import capitals, is_error
+from targets.engine.words import encoded, shortened
+
+# Commands that put nothing into a key but some of their arguments, as they are.
+_STORING: Final = """
+    SET SETEX PSETEX SETNX GETSET MSET MSETNX HSET HMSET HSETNX LPUSH RPUSH LPUSHX RPUSHX LSET
+    LINSERT SADD ZADD ZINCRBY
+"""
+_REMOVING: Final = """
+    DEL UNLINK GETDEL GETEX EXPIRE PEXPIRE EXPIREAT PEXPIREAT PERSIST HDEL LPOP RPOP BLPOP BRPOP
+    LMPOP BLMPOP LREM LTRIM SREM SPOP ZREM ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZREMRANGEBYRANK
+    ZREMRANGEBYSCORE ZREMRANGEBYLEX
+"""
+# Reads of one key whose replies consist of what was stored.
+_SHOWING: Final = """
+    GET HGET HMGET HGETALL HKEYS HVALS LRANGE LINDEX SMEMBERS SRANDMEMBER ZRANGE ZREVRANGE
+    ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX
+"""
+STORING: Final = frozenset(_STORING.split())
+HARMLESS: Final = frozenset({*_REMOVING.split(), *FLUSHES, WATCH})
+SHOWING: Final = frozenset(_SHOWING.split())
+# These may write keys that they do not name, or not where the table of commands looks.
+ANYWHERE: Final = ("EVAL", "FCALL", "SORT", "GEORADIUS", "DEBUG")
+
+Use = Callable[[Sequence[bytes]], tuple[bool, Sequence[bytes]] | None]
+Given = tuple[bytes | None, Sequence[str] | None]
+
+
+def given(f: str, words: Sequence[Any], use_of: Use) -> Iterator[Given]:
+    """Yield (key, values as replies would show them) of what an operation may store. None stands
+    for any key, and for any value."""
+    if f == OTHER:
+        yield None, None
+        return
+    for each in words[2] if words[0] == "EXEC" else (words,):
+        name = str(each[0]).upper()
+        if name in HARMLESS:
+            continue
+        command = encoded(each)
+        use = use_of(command)
+        if use is None or (use[0] and name.startswith(ANYWHERE)):
+            yield None, None
+        elif name in ("MSET", "MSETNX"):
+            for key, value in zip(command[1::2], command[2::2], strict=False):
+                yield key, _as_shown([value])
+        elif use[0]:
+            values = _as_shown(command[2:]) if name in STORING else None
+            yield from ((key, values) for key in use[1])
+
+
+def shown(words: Sequence[Any], reply: Any) -> Iterator[tuple[bytes, str]]:
+    """Yield (key, value) of what a reply shows as it was stored."""
+    if reply is None or is_error(reply):
+        return
+    name = str(words[0]).upper()
+    if name == "EXEC":
+        for each, its in zip(words[2], reply, strict=False):
+            yield from shown(each, its)
+    elif name == "MGET":
+        for key, value in zip(encoded(words[1:]), reply, strict=False):
+            if isinstance(value, str):
+                yield key, value
+    elif name in SHOWING:
+        values = reply if isinstance(reply, list | tuple) else [reply]
+        if name.startswith("Z") and "WITHSCORES" in capitals(words[2:]):
+            values = values[::2]  # a server writes scores in its own way
+        (key,) = encoded(words[1:2])
+        yield from ((key, value) for value in values if isinstance(value, str))
+
+
+def _as_shown(values: Sequence[bytes]) -> list[str]:
+    return [shortened(value.decode("latin-1")) for value in values]

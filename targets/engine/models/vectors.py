@@ -1,0 +1,197 @@
+"""The vector sets of Redis 8, for the model of an application: elements, each with a vector and
+optional attributes. The search graph is not modelled.
+
+A `VectorSet` has the field `format` for its dimension and options, `v` + element for each vector as
+it was sent, and `a` + element for each element's attributes.
+"""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Sequence
+from typing import Any, Final
+
+from targets.engine.execution import Call, Commands
+from targets.engine.models.protocol import Keyspace, Sent
+from targets.engine.parsing import floating, integer
+from targets.engine.resp import BadSyntax, Command, Error
+from targets.engine.table import ONE
+from targets.engine.values import VectorSet
+
+COMMANDS: Commands = Commands()
+
+_FORMAT: Final = b"format"
+_VECTOR: Final = b"v"
+_ATTRIBUTES: Final = b"a"
+_QUANTIZATIONS: Final = (b"NOQUANT", b"Q8", b"BIN")
+_TOLERANCE: Final = 0.01  # of the largest component; Q8 has 127 steps for each sign
+_MAGNITUDES: Final = (1e-15, 1e15)  # beyond these, normalizing in 32 bits loses the vector
+
+
+def _set(call: Call, key: bytes) -> VectorSet:
+    """Return the vector set at a key; a new one that is not stored yet if the key is absent."""
+    found: VectorSet | None = call.look(key, VectorSet)
+    return VectorSet() if found is None else found
+
+
+def _elements(vectors: VectorSet) -> list[bytes]:
+    return sorted(field[1:] for field in vectors if field[:1] == _VECTOR)
+
+
+def _take_vector(words: list[bytes]) -> list[float]:
+    """Remove a vector, in either notation, from the start of some arguments."""
+    kind, size = words.pop(0).upper(), words.pop(0)
+    if kind == b"FP32" and size and len(size) % 4 == 0:
+        return list(struct.unpack(f"<{len(size) // 4}f", size))
+    if kind != b"VALUES" or integer(size) <= 0:
+        raise BadSyntax
+    return [floating(words.pop(0)) for _ in range(integer(size))]
+
+
+def _add_arguments(words: list[bytes]) -> tuple[bytes, list[float], dict[bytes, bytes]]:
+    """Return the element, the vector and the options of VADD."""
+    options = {b"REDUCE": b"0", b"quantization": b"Q8", b"M": b"16"}
+    try:
+        if words[0].upper() == b"REDUCE":
+            options[b"REDUCE"], words = words[1], words[2:]
+        vector, element = _take_vector(words), words.pop(0)
+        while words:
+            word = words.pop(0).upper()
+            if word in _QUANTIZATIONS:
+                options[b"quantization"] = word
+            elif word in (b"EF", b"M", b"SETATTR"):
+                options[word] = words.pop(0)
+            elif word != b"CAS":
+                raise BadSyntax
+    except IndexError:
+        raise BadSyntax from None
+    if integer(options[b"M"]) < 4 or integer(options.get(b"EF", b"1")) <= 0:
+        raise BadSyntax
+    return element, vector, options
+
+
+@COMMANDS.command("VADD", -5, "write denyoom", ONE)
+def _vadd(call: Call, cmd: Command) -> Any:
+    element, vector, options = _add_arguments(list(cmd[2:]))
+    vectors = _set(call, cmd[1])
+    numbers = integer(options[b"REDUCE"]), integer(options[b"M"]), len(vector)
+    layout = [options[b"quantization"], *(b"%d" % number for number in numbers)]
+    held = vectors.get(_FORMAT, b" ".join(layout)).split()
+    if held[0] != layout[0]:
+        raise Error("ERR asked quantization mismatch with existing vector set")
+    if held[2] != layout[2]:
+        raise Error("ERR asked M value mismatch with existing vector set")
+    if held != layout:
+        raise BadSyntax
+    is_new = _VECTOR + element not in vectors
+    vectors[_FORMAT] = b" ".join(layout)
+    vectors[_VECTOR + element] = struct.pack(f"<{len(vector)}d", *vector)
+    if b"SETATTR" in options:
+        _set_attributes(vectors, element, options[b"SETATTR"])
+    call.put(cmd[1], vectors)
+    return int(is_new)
+
+
+def _set_attributes(vectors: VectorSet, element: bytes, attributes: bytes) -> None:
+    if attributes:
+        vectors[_ATTRIBUTES + element] = attributes
+    else:
+        vectors.pop(_ATTRIBUTES + element, None)
+
+
+@COMMANDS.command("VSETATTR", 4, "write fast", ONE)
+def _vsetattr(call: Call, cmd: Command) -> Any:
+    vectors = _set(call, cmd[1])
+    if _VECTOR + cmd[2] not in vectors:
+        return 0
+    _set_attributes(vectors, cmd[2], cmd[3])
+    call.touch(cmd[1])
+    return 1
+
+
+@COMMANDS.command("VREM", 3, "write", ONE)
+def _vrem(call: Call, cmd: Command) -> Any:
+    vectors = _set(call, cmd[1])
+    if vectors.pop(_VECTOR + cmd[2], None) is None:
+        return 0
+    vectors.pop(_ATTRIBUTES + cmd[2], None)
+    call.touch(cmd[1])
+    if len(vectors) == 1:
+        call.remove(cmd[1])
+    return 1
+
+
+@COMMANDS.command("VCARD", 2, "readonly fast", ONE)
+def _vcard(call: Call, cmd: Command) -> Any:
+    return len(_elements(_set(call, cmd[1])))
+
+
+@COMMANDS.command("VISMEMBER", 3, "readonly", ONE)
+def _vismember(call: Call, cmd: Command) -> Any:
+    return int(_VECTOR + cmd[2] in _set(call, cmd[1]))
+
+
+@COMMANDS.command("VGETATTR", 3, "readonly fast", ONE)
+def _vgetattr(call: Call, cmd: Command) -> Any:
+    return _set(call, cmd[1]).get(_ATTRIBUTES + cmd[2])
+
+
+@COMMANDS.command("VRANGE", -4, "readonly", ONE)
+def _vrange(call: Call, cmd: Command) -> Any:
+    if cmd[2:] != (b"-", b"+"):  # other ranges are not checked
+        raise BadSyntax
+    return _elements(_set(call, cmd[1]))
+
+
+@COMMANDS.command("VEMB", -3, "readonly fast", ONE)
+def _vemb(call: Call, cmd: Command) -> Any:
+    """Return the vector that was sent; with BIN only its signs."""
+    vectors = _set(call, cmd[1])
+    packed = vectors.get(_VECTOR + cmd[2])
+    if packed is None:
+        return None
+    quantization, reduced, *_ = vectors[_FORMAT].split()
+    vector: Sequence[float] = struct.unpack(f"<{len(packed) // 8}d", packed)
+    if len(cmd) > 3 or reduced != b"0" or not all(map(_is_ordinary, vector)):
+        raise BadSyntax  # the projection of REDUCE is random
+    if quantization == b"BIN":
+        vector = [1 if each > 0 else -1 for each in vector]
+    return [repr(each).encode() for each in vector]
+
+
+def _is_ordinary(component: float) -> bool:
+    return component == 0 or _MAGNITUDES[0] < abs(component) < _MAGNITUDES[1]
+
+
+def _is_close(expected: Any, seen: Any) -> bool:
+    if type(expected) is not tuple or type(seen) is not tuple or len(expected) != len(seen):
+        return bool(expected == seen)
+    try:
+        pairs = [(float(a), float(b)) for a, b in zip(expected, seen, strict=True)]
+    except (TypeError, ValueError):
+        return False
+    tolerance = _TOLERANCE * max(abs(a) for a, _ in pairs)
+    return all(math.isclose(a, b, abs_tol=tolerance) for a, b in pairs)
+
+
+def _check_vector(keyspace: Keyspace, sent: Sent) -> bool:
+    return keyspace.check(sent, _is_close)
+
+
+def _check_attributes(keyspace: Keyspace, sent: Sent) -> bool:
+    """Empty attributes are returned as nil or as an empty string, depending on the command that
+    set them."""
+    return keyspace.check(sent, lambda expected, seen: expected == (None if seen == "" else seen))
+
+
+def _write(keyspace: Keyspace, sent: Sent) -> bool:
+    """Whether a module's write aborts a WATCH is up to the module."""
+    return keyspace.check(sent, may_change_nothing=True)
+
+
+VECTOR_RULES: Final = {
+    "VEMB": _check_vector,
+    "VGETATTR": _check_attributes,
+    **dict.fromkeys(("VADD", "VREM", "VSETATTR"), _write),
+}

@@ -1,0 +1,1 @@
+"""Serialization of the data: RDB, DUMP payloads, rewritten AOFs and digests."""

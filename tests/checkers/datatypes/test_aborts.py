@@ -1,0 +1,55 @@
+"""EXEC happens unless a watched key was changed."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.datatypes.aborts import NEEDLESS, AbortedForAReason
+from harness.history.events import Primaries, operations
+from harness.history.operations import History, Op, OpType
+from harness.history.recorded import Recorded
+
+ERROR = "WATCH abort"
+
+
+@pytest.mark.parametrize(
+    ("key", "call", "end", "type", "valid"),
+    [
+        (0, 2, 3, "ok", True),  # while it was watched
+        (0, 0, 2, "ok", True),
+        (0, 0, 1, "info", True),  # it may have been late
+        (0, 0, 1, "ok", False),  # before
+        (0, 5, 6, "ok", False),  # after
+        (0, 2, 3, "fail", False),  # it did not happen
+        (1, 2, 3, "ok", False),  # of a key that was not watched
+    ],
+)
+def test_only_a_write_of_a_watched_key_is_a_reason(
+    key: int, call: int, end: int, type: OpType, valid: bool
+) -> None:
+    watched, written = [7, [["r", 0, None], ["w", 1, 5]]], [7, [["w", key, 4]]]
+    moments: list[tuple[float, Op]] = [
+        (1.5, Op(0, 0, "invoke", 0, "watched", watched)),
+        (4.5, Op(0, 0, "fail", 0, "watched", watched, ERROR)),
+        (call, Op(0, 0, "invoke", 1, "txn", written)),
+        (end, Op(0, 0, type, 1, "txn", written)),
+    ]
+    ops = History()
+    for i, (_, op) in enumerate(sorted(moments, key=lambda each: each[0])):
+        op.index = op.time = i
+        ops.append(op)
+    verdict = AbortedForAReason(ERROR).check(Recorded(ops))
+    assert verdict.valid is valid
+    assert verdict.evidence.get("violations") == (None if valid else {NEEDLESS: 1})
+
+
+@pytest.mark.parametrize(("replaced_at", "valid"), [(5, "unknown"), (20, False)])
+def test_nothing_is_judged_after_a_failover_that_was_no_fault(
+    replaced_at: int, valid: object
+) -> None:
+    watched = [7, [["r", 0, None], ["w", 1, 5]]]
+    primaries = Primaries(changes=[(0, "s1", "n1"), (1, "s2", "n3"), (replaced_at, "s1", "n2")])
+    ops = [Op(0, 2, "invoke", 0, "watched", watched),
+           Op(1, 9, "fail", 0, "watched", watched, ERROR),
+           *operations(primaries, None, 2, 30)]  # fmt: skip
+    assert AbortedForAReason(ERROR).check(Recorded(History(ops))).valid == valid

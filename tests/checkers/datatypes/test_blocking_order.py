@@ -1,0 +1,183 @@
+"""Who is served first: each kind of violation, next to histories that differ from it a little."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.checkers.datatypes import blocking_order as claim
+from harness.checkers.datatypes.blocking_order import ServedInTurn, over_by, too_many
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history import History
+from harness.history.events import FaultBegan, operations
+from harness.history.recorded import Recorded
+from tests.support.claims import Row, overlapping
+
+WAITS_MS = 200
+
+
+def pop(value: int | None, call: int, ret: int, type: str = "ok", **more: Any) -> Row:
+    return Row("pop", type, [0, None], [0, value], call, ret, **more)
+
+
+def push(value: int, call: int, ret: int, **more: Any) -> Row:
+    return Row("push", "ok", [0, value], [0, [value, 1]], call, ret, **more)
+
+
+def recorded(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Recorded:
+    """Return a history. `looks`: by when somebody asked, the numbers of the rows that wait."""
+    asked = [Row("waiting", "ok", [0, None], [0, []], at, at + 1, node=node) for at in looks]
+    made = overlapping([*rows, *asked])
+    ops = list(made.history)
+    places = {op.process: op.index for op in ops if op.type == "invoke"}
+    for op in ops:
+        if op.type == "invoke":
+            op.node = None  # each is meant for the primary
+        elif op.f == "waiting":
+            waiting = list(looks.values())[int(op.process) - len(rows)]
+            op.value = [0, [places[row] for row in waiting]]
+    return Recorded(History(ops), made.record)
+
+
+def judge(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Verdict:
+    return ServedInTurn(WAITS_MS).check(recorded(*rows, looks=looks, node=node))
+
+
+def kinds(verdict: Verdict) -> dict[str, int]:
+    return verdict.evidence.get("violations", {})
+
+
+FIRST, SECOND = pop(1, 0, 61), pop(2, 20, 81)
+PUSHES = push(1, 60, 62), push(2, 80, 82)
+
+
+def test_who_came_first_is_served_first() -> None:
+    verdict = judge(FIRST, SECOND, *PUSHES, looks={10: [0]})
+    assert (verdict.valid, verdict.evidence["compared"]) == (True, 1)
+
+
+@pytest.mark.parametrize("second", [20, 5])
+def test_who_came_later_is_not_served_first(second: int) -> None:
+    """The later one was called after the look, or is named only by the next one."""
+    rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
+    verdict = judge(*rows, looks={10: [0], 30: [0, 1]})
+    assert kinds(verdict) == {claim.TURN: 1}
+    assert "client 1 received 1 at n1 at 0.061 s, although client 0 had been blocked" in verdict.why
+
+
+@pytest.mark.parametrize(
+    ("rows", "looks", "node"),
+    [
+        ((pop(2, 0, 81), pop(1, 20, 61)), {}, "n1"),
+        ((pop(2, 0, 81), pop(1, 5, 61)), {10: [0]}, "n1"),
+        ((pop(2, 0, 81), pop(1, 20, 61)), {10: [0]}, "n2"),
+        ((pop(2, 0, 81, "info"), pop(1, 20, 61)), {10: [0]}, "n1"),
+    ],
+    ids=["nobody asked", "they came at a time", "at another node", "one got no answer"],
+)
+def test_nobody_is_accused_if_the_order_is_not_certain(rows: Any, looks: Any, node: str) -> None:
+    verdict = judge(*rows, *PUSHES, looks=looks, node=node)
+    assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
+
+
+def test_two_elements_that_were_pushed_at_a_time_may_go_to_either() -> None:
+    verdict = judge(
+        pop(2, 0, 81), pop(1, 20, 81), push(1, 60, 82), push(2, 60, 82), looks={10: [0]}
+    )
+    assert verdict.valid is True
+
+
+@pytest.mark.parametrize(("ret", "found"), [(100, {claim.TURN: 1}), (230, {})])
+def test_who_got_nothing_was_passed_over_if_its_time_was_not_up(ret: int, found: Any) -> None:
+    rows = pop(None, 0, 240), pop(1, 20, ret), push(1, ret - 10, ret + 1)
+    assert kinds(judge(*rows, looks={10: [0]})) == found
+
+
+@pytest.mark.parametrize(
+    ("row", "node", "found"),
+    [
+        (push(1, 50, 60), "n1", {claim.VAIN: 1}),
+        (push(1, 50, 210), "n1", {}),
+        (push(1, 50, 60, node="n2"), "n2", {}),
+    ],
+    ids=["in time", "too late", "at another primary"],
+)
+def test_nobody_waits_in_vain(row: Row, node: str, found: Any) -> None:
+    later = pop(1, 250, 260, node=node)
+    assert kinds(judge(pop(None, 0, 220), row, later, looks={10: [0]})) == found
+
+
+def test_a_server_that_lets_nobody_wait_is_not_accused_of_that() -> None:
+    """Not even if its answer came late, and an element before that."""
+    for ret in (1, 70):
+        rows = pop(None, 0, ret), push(1, 50, 60), pop(1, 250, 260)
+        assert not kinds(judge(*rows, looks={10: []}))
+
+
+def test_an_element_that_another_client_took_leaves_nothing() -> None:
+    rows = pop(None, 0, 220), push(1, 50, 60), pop(1, 40, 61)
+    assert claim.VAIN not in kinds(judge(*rows, looks={10: [0]}))
+
+
+def read_next(elements: list[int], call: int, ret: int) -> Row:
+    return Row("next", "ok", [0, None], [0, elements], call, ret)
+
+
+@pytest.mark.parametrize(
+    ("read", "found"),
+    [
+        (read_next([1], 0, 62), {}),
+        (read_next([2], 0, 82), {claim.MISSED: 1}),
+        (read_next([], 0, 220), {claim.MISSED: 1}),
+        (read_next([1], 65, 66), {claim.OLD: 1}),
+    ],
+    ids=["the next one", "a later one", "none", "an old one"],
+)
+def test_who_waits_for_the_next_element_gets_that_one(read: Row, found: Any) -> None:
+    assert kinds(judge(read, *PUSHES, looks={10: [0]})) == found
+
+
+def test_nobody_missed_what_came_before_it_certainly_waited() -> None:
+    assert not kinds(judge(read_next([2], 0, 82), *PUSHES, looks={}))
+
+
+def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> None:
+    late = read_next([1], 65, 66)._replace(node="n2")
+    run = recorded(late, pop(1, 0, 61), PUSHES[0], looks={10: [1]})
+    assert not kinds(ServedInTurn(WAITS_MS).check(run))
+    fenced = Recorded(run.history, run.record, fenced=True)
+    assert kinds(ServedInTurn(WAITS_MS).check(fenced)) == {claim.OLD: 1}
+
+
+def test_a_pop_that_was_answered_waits_no_more_whatever_its_client_is_called() -> None:
+    """The client has its name still when a server holds back its next command."""
+    rows = pop(2, 0, 81), pop(1, 1, 8), push(1, 3, 4), push(2, 80, 82)
+    assert not kinds(judge(*rows, looks={10: [0], 30: [0, 1]}))
+
+
+def test_a_pop_is_over_when_a_node_names_it_no_more() -> None:
+    left = pop(None, 0, 100, "info")
+    found = over_by(recorded(left, looks={10: [0], 120: []}))
+    assert list(found) == [0]
+    assert not over_by(recorded(left, looks={120: []}))  # it may not have arrived
+
+
+@pytest.mark.parametrize("fault", ["client-pause", "server-failover"])
+def test_what_a_server_names_while_it_holds_commands_back_does_not_count(fault: str) -> None:
+    run = recorded(pop(2, 0, 81), pop(1, 20, 61), *PUSHES, looks={10: [0]})
+    began = operations(FaultBegan(fault=fault), None, 0, 0)
+    ops = [replace(op, index=i) for i, op in enumerate([*began, *run.history])]
+    for op in ops:
+        if op.f == "waiting" and op.type == "ok":
+            op.value = [0, [index + 2 for index in op.value[1]]]
+    paused = Recorded(History(ops), run.record)
+    assert not kinds(ServedInTurn(WAITS_MS).check(paused))
+
+
+def test_each_pop_takes_one_element_that_was_there_before_it_was_over() -> None:
+    assert not too_many([5, 1], [9, 6])
+    assert too_many([5, 1], [9])
+    assert too_many([7, 1], [6, 6])
+    assert not too_many([], [])

@@ -1,0 +1,128 @@
+"""What a server keeps for whoever took it: each kind of violation, next to valid histories."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.checkers.datatypes import pending_elements as claim
+from harness.checkers.datatypes.pending_elements import KeptElements, settled
+from harness.checkers.linearizability import Linearizable
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history import History
+from harness.history.recorded import Recorded
+from harness.models.list_queue import ListQueue
+from tests.support.claims import one_by_one, record
+
+HOLDERS = {"move": "list", "other": "else"}
+
+
+def push(value: int) -> tuple:
+    return "push", "ok", [0, value], [0, value]
+
+
+def pop(how: str, value: int | None, type: str = "ok") -> tuple:
+    return f"pop {how}", type, [0, None], [0, value]
+
+
+def ack(value: int, type: str = "ok", *, pending: bool = True) -> tuple:
+    return "ack", type, [0, value], [0, [value, pending]]
+
+
+def judge(
+    *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
+) -> Verdict:
+    return KeptElements(HOLDERS.get).check(recorded(*rows, kept=kept, left=left))
+
+
+def recorded(
+    *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
+) -> Recorded:
+    """`left`: what is read of the queue before."""
+    asked = [("read", "ok", [0, None], [0, left or []])]
+    if kept is not None:
+        asked.append(("kept", "ok", [0, None], [0, [[who, its] for who, its in kept.items()]]))
+    made = one_by_one(*rows, *asked)
+    ops = []
+    for op in made.history:
+        f, _, how = op.f.partition(" ")
+        ops.append(replace(op, f=f, how=how or None))
+    return Recorded(History(ops), record())
+
+
+MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
+
+
+@pytest.mark.parametrize(
+    ("rows", "kept", "left"),
+    [
+        (MOVED, [1, 2], []),
+        ([*MOVED, push(3), pop("take", 3)], [1, 2], []),
+        ([*MOVED, push(3)], [1, 2], [3]),
+        ([*MOVED, push(3), pop("move", None, "info")], [1, 2, 3], []),
+        ([*MOVED, push(3), pop("take", None, "info")], [1, 2], []),
+        ([*MOVED, ack(1)], [2], []),
+        ([*MOVED, ack(1, "info")], [2], []),
+        ([*MOVED, ack(1, "info")], [1, 2], []),
+        ([*MOVED, ack(1, "fail")], [1, 2], []),
+        ([*MOVED, push(3), pop("move", None, "info"), ack(3)], [1, 2], []),
+        ([*MOVED, push(3), pop("move", None, "info"), ack(3, "info")], [1, 2], []),
+    ],
+)
+def test_what_was_taken_to_be_kept_is_there(rows: Any, kept: list[int], left: list[int]) -> None:
+    verdict = judge(*rows, kept={"list": kept}, left=left)
+    assert verdict.valid is True, verdict.why
+
+
+@pytest.mark.parametrize(
+    ("rows", "kept", "kind"),
+    [
+        (MOVED, {"list": [1]}, claim.MISSING),
+        (MOVED, {"list": [1, 2, 2]}, claim.TWICE),
+        (MOVED, {"list": [1], "else": [2]}, claim.ELSEWHERE),
+        (MOVED, {"list": [2, 1]}, claim.ORDER),
+        (MOVED, {"list": [1, 2, 7]}, claim.NOBODY),
+        ([*MOVED, push(3), pop("take", 3)], {"list": [1, 2, 3]}, claim.ELSEWHERE),
+        ([*MOVED, push(3), pop("take", None, "info")], {"list": [1, 2, 3]}, claim.NOBODY),
+        ([*MOVED, push(3), pop("move", None, "info")], {"list": [1, 2]}, claim.GONE),
+        ([*MOVED, ack(1)], {"list": [1, 2]}, claim.ELSEWHERE),
+        ([*MOVED, ack(1, pending=False)], {"list": [2]}, claim.REFUSED),
+    ],
+)
+def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: str) -> None:
+    verdict = judge(*rows, kept=kept)
+    assert verdict.valid is False
+    assert verdict.evidence["violations"] == {kind: 1}
+
+
+def test_what_another_consumer_claimed_is_judged_elsewhere() -> None:
+    claimed = "claim", "ok", [0, [1, "else", None]], [0, [1, "else", True]]
+    for first in (pop("move", 1), pop("move", None, "info")):
+        assert judge(push(1), first, claimed, kept={"else": [1]}).valid is True
+
+
+def test_runs_that_did_not_ask_what_is_kept_keep_their_verdicts() -> None:
+    verdict = judge(*MOVED, kept=None)
+    assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
+
+
+def test_a_server_that_can_not_move_elements_is_not_judged_by_that() -> None:
+    verdict = judge(push(1), pop("take", 1), kept={"list": []})
+    assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
+
+
+@pytest.mark.parametrize(("first", "then", "valid"), [("take", "move", False),
+                                                      ("move", "take", True)])  # fmt: skip
+def test_one_pop_explains_what_is_kept_and_that_another_found_nothing(
+    first: str, then: str, valid: bool
+) -> None:
+    """Only the first pop of unknown outcome can have emptied the queue before the one that found
+    nothing, and only one that moves elements leaves them where they are kept."""
+    rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
+    run = recorded(*rows, kept={"list": [1]})
+    assert KeptElements(HOLDERS.get).check(run).valid is True
+    linearizable = Linearizable(ListQueue(), operations=partial(settled, holder=HOLDERS.get))
+    assert linearizable.check(run).valid is valid

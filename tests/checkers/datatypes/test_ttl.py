@@ -1,0 +1,204 @@
+"""Keys that expire: each kind of violation, next to valid histories."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.checkers.datatypes import ttl as claim
+from harness.checkers.datatypes.ttl import EXPIRED_MIN, LinearizableExpiry, TimesToLive
+from harness.history.events import ClocksSeen, FaultBegan, FaultEnded, operations
+from harness.history.recorded import Recorded
+from tests.support.claims import MS, Row, overlapping
+
+TTL_MS = 100
+
+
+def put(call: int = 0, ret: int | None = 10, type: str = "ok") -> tuple:
+    return "set", type, TTL_MS, None, call, ret
+
+
+def read(present: bool, call: int, ret: int | None = None, value: int | None = None) -> tuple:
+    return "read", "ok", None, present if value is None else value, call, ret or call + 1
+
+
+def left(ms: int | None, call: int) -> tuple:
+    """The answer to a question for the time that is left."""
+    return "left", "ok", None, ms, call, call + 1
+
+
+def history(*rows: tuple, keys: int = EXPIRED_MIN, clock_error_ms: int = 0) -> Recorded:
+    """Return these operations on each of some keys, at the same times."""
+    made = []
+    for key in range(1, keys + 1):
+        for f, type, ttl, value, call, ret in rows:
+            answered = key if value is True else None if value is False else value
+            made.append(Row(f, type, [key, ttl], [key, answered or None], call, ret))
+    return overlapping(made, clock_error_ms=clock_error_ms)
+
+
+@pytest.mark.parametrize(
+    ("rows", "kind"),
+    [
+        ([put(), read(True, 20), read(False, 150), read(False, 200)], None),
+        ([read(False, 0), put(5), read(True, 20), read(False, 150)], None),
+        ([put(), read(True, 20), read(False, 95, 101), read(False, 150)], None),  # may be over
+        ([put(), read(False, 20)], claim.EARLY),
+        ([put(), read(True, 20), read(False, 98)], claim.EARLY),
+        ([put(type="info", ret=None), read(True, 20), read(False, 30)], claim.EARLY),
+        ([put(), read(True, 111)], claim.LATE),
+        ([put(), read(False, 103, 104), read(True, 106)], claim.BACK),
+        ([put(), read(True, 20, value=999), read(False, 120)], claim.WRONG),
+        ([put(), left(85, 20), left(None, 150), read(False, 200)], None),
+        ([put(), left(None, 20)], claim.EARLY),
+        ([put(), left(None, 103), read(True, 106)], claim.BACK),
+        ([put(type="fail"), read(True, 20), read(False, 120)], claim.WRONG),
+    ],
+)
+def test_each_violation_of_a_time_to_live_is_found(rows: Any, kind: str | None) -> None:
+    recorded = history(*rows)
+    verdict = TimesToLive().check(recorded)
+    if kind is None:
+        assert verdict.valid is True, verdict.why
+        assert LinearizableExpiry().check(recorded).valid is True
+    else:
+        assert verdict.evidence["violations"] == {kind: EXPIRED_MIN}
+        assert "{" not in verdict.why
+        assert LinearizableExpiry().check(recorded).valid is False
+
+
+def test_a_set_of_unknown_outcome_may_take_effect_after_an_absent_read() -> None:
+    rows = [put(type="info", ret=None), read(False, 20), read(True, 200), read(False, 250)]
+    assert TimesToLive().check(history(*rows)).valid == "unknown", "nothing to find"
+    assert LinearizableExpiry().check(history(*rows)).valid is True
+
+
+def test_clocks_may_err_as_far_as_the_target_declares() -> None:
+    rows = [put(), read(True, 20), read(False, 85), read(False, 200)]
+    assert TimesToLive().check(history(*rows)).valid is False
+    assert TimesToLive().check(history(*rows, clock_error_ms=20)).valid is True
+    late = [put(), read(True, 20), read(True, 125), read(False, 160)]
+    assert TimesToLive().check(history(*late)).valid is False
+    assert TimesToLive().check(history(*late, clock_error_ms=20)).valid is True
+
+
+def with_jump(recorded: Recorded, at: int, healed: int | None) -> Recorded:
+    """Add a clock fault of 30 ms from `at` to `healed`, in ms; None: it had no end."""
+    ops = recorded.history
+    began = FaultBegan(fault="clock-jump", number=1, did={"node": "n1", "clock_ms": 30})
+    ended = FaultEnded(fault="clock-jump", number=1, effective=True,
+                       effect={"node": "n1", "ahead_ms": 30.0})  # fmt: skip
+    ops += operations(began, None, 0, at * MS)
+    if healed is not None:
+        ops += operations(ended, None, 0, healed * MS)
+    ops.sort(key=lambda op: op.time)
+    for i, op in enumerate(ops):
+        op.index = i
+    return Recorded(ops, recorded.record)
+
+
+@pytest.mark.parametrize(
+    ("at", "healed", "early"),
+    [
+        (150, 155, True),
+        (20, 25, False),  # before the time to live began
+        (195, 230, True),  # the key was found absent before, but its deadline is later than that
+        (205, 230, False),  # after the deadline: absent before it was due
+        (20, None, True),
+    ],
+)
+def test_clocks_may_err_by_what_a_fault_measured_of_them(
+    at: int, healed: int | None, early: bool
+) -> None:
+    """A key that was set at 100 ms for 100 ms is absent at 185 ms; it is also read at 500 ms."""
+    made = history(put(100, 110), read(True, 120), read(False, 185), read(False, 500))
+    verdict = TimesToLive().check(with_jump(made, at, healed))
+    assert (verdict.valid is not False) is early
+    if healed is None:
+        assert verdict.valid == "unknown"
+        assert "no read is known to have happened before its key's expiry time" in verdict.why
+
+
+def test_a_jump_after_its_deadline_may_bring_a_key_back_but_explains_no_early_end() -> None:
+    back = history(put(), read(True, 20), read(False, 150), read(True, 160), read(False, 300))
+    assert TimesToLive().check(with_jump(back, 155, 170)).valid is False, "it reappeared"
+    present = history(put(), read(True, 20), read(True, 125), read(False, 500))
+    assert TimesToLive().check(present).valid is False
+    assert TimesToLive().check(with_jump(present, 115, 140)).valid is True
+
+
+@pytest.mark.parametrize("healed", [400, None])
+@pytest.mark.parametrize(
+    ("rows", "kind"),
+    [
+        ([read(False, 125)], None),
+        ([read(True, 125)], claim.LATE),
+        ([left(100, 30)], claim.MOVED),
+        ([left(71, 30), left(69, 40)], claim.MOVED),
+    ],
+)
+def test_a_clock_fault_does_not_affect_reads_that_ended_before_it(
+    rows: list[tuple], kind: str | None, healed: int | None
+) -> None:
+    recorded = with_jump(history(put(), read(True, 20), *rows), 300, healed)
+    verdict = TimesToLive().check(recorded)
+    if kind is None:
+        assert verdict.valid is True, verdict.why
+    else:
+        assert verdict.evidence["violations"] == {kind: EXPIRED_MIN}
+
+
+def test_an_error_as_long_as_the_times_to_live_leaves_nothing_to_judge() -> None:
+    rows = [put(), read(True, 20), read(False, 150), read(False, 600)]
+    assert TimesToLive().check(history(*rows, clock_error_ms=20)).valid is True
+    assert TimesToLive().check(history(*rows, clock_error_ms=TTL_MS)).valid == "unknown"
+
+
+def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
+    assert TimesToLive().check(history(put(), read(True, 20))).valid == "unknown"
+    nothing = history(put(), read(False, 150))
+    assert TimesToLive().check(nothing).why.startswith("no read found a key before it expired, so")
+    assert LinearizableExpiry().check(nothing).valid == "unknown"
+
+
+@pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])
+def test_clocks_that_were_watched_err_as_little_as_was_seen(ahead: Any, valid: bool) -> None:
+    """Keys live 75 ms too long. `ahead`: of the node's clock, in ms."""
+    rows = [put(), read(True, 20), read(True, 180), read(False, 2500), read(False, 2600)]
+    made = history(*rows, clock_error_ms=1000)
+    ops = made.history
+    for op in ops:
+        if op.type != "invoke":
+            op.node = "n1"
+    seen = {} if ahead is None else {"n1": (ahead[0] * MS, ahead[1] * MS)}
+    ops += operations(ClocksSeen(ahead=seen), None, len(ops), 3000 * MS)
+    verdict = TimesToLive().check(Recorded(ops, made.record))
+    assert (verdict.valid is not False) is valid
+
+
+@pytest.mark.parametrize(
+    ("version", "nodes", "known"),
+    [("Redis 6.2.5", 2, True), ("Redis 7.0.15", 2, False), ("Redis 6.2.5", 1, False)],
+)
+def test_what_is_known_of_redis_6_is_told_of_keys_that_live_on(
+    version: str, nodes: int, known: bool
+) -> None:
+    made = history(put(), read(True, 20), read(True, 150), read(False, 300))
+    for i, op in enumerate(op for op in made.history if op.type != "invoke"):
+        op.node = f"n{1 + i % nodes}"
+    target = replace(made.record.target, version=version)
+    verdict = TimesToLive().check(Recorded(made.history, replace(made.record, target=target)))
+    assert verdict.valid is False
+    assert verdict.why.startswith("before Redis 7.0, replicas receive a relative TTL") is known
+
+
+@pytest.mark.parametrize(("later", "valid"), [(75, True), (30, False)])
+def test_all_answers_lead_to_one_deadline(later: int, valid: bool) -> None:
+    """A set that takes 80 ms may have either deadline, but not both."""
+    asked = [Row("set", "ok", [0, 100], [0, 100], 0, 80),
+             Row("left", "ok", [0, None], [0, 95], 81, 82),
+             Row("left", "ok", [0, None], [0, later], 100, 101)]  # fmt: skip
+    verdict = TimesToLive().check(overlapping(asked, clock_error_ms=2))
+    assert (claim.MOVED not in verdict.evidence.get("violations", {})) is valid

@@ -1,0 +1,221 @@
+"""What a write concern protects is judged without reads of what nobody acknowledged."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.durability.acknowledged import AcknowledgedOnly
+from harness.checkers.linearizability import Linearizable
+from harness.checkers.verdict import Verdict
+from harness.models.register import CasRegister
+from harness.workloads.base import WorkloadOptions
+from harness.workloads.register import Register
+from tests.support.claims import one_by_one, record
+from tests.support.judged import judge
+
+
+def write(value: int, type: str = "ok") -> tuple:
+    return "write", type, [0, value], [0, value]
+
+
+def read(value: int | None) -> tuple:
+    return "read", "ok", [0, None], [0, value]
+
+
+def cas(old: int, new: int, seen: int) -> tuple:
+    return "cas", "ok", [0, [old, new]], [0, [old, new, seen]]
+
+
+# 2 was written, but too few replicas had it.
+CASES = {
+    "seen, then gone": ([write(1), write(2, "info"), read(2)], 1, True, 1),
+    "an acknowledged write is gone": ([write(1), write(2), read(2)], 1, False, 0),
+    "confirmed by the final read": ([write(1), write(2, "info"), read(2)], 2, True, 1),
+    "confirmed only after another node has answered": (
+        [write(1), write(2, "info"), read(2), read(1)], 2, True, 1,
+    ),
+    "confirmed by a later write, then gone": (
+        [write(1), write(2, "info"), read(2), cas(2, 3, 2)], 1, False, 1,
+    ),
+    "a comparison that failed wrote nothing, and confirms nothing": (
+        [write(1), write(2, "info"), read(2), cas(9, 3, 2)], 1, True, 2,
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_reads_of_what_was_not_acknowledged_are_left_out(case: str) -> None:
+    rows, last, valid, exposed = CASES[case]
+    register = Register(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
+    claim = AcknowledgedOnly(Linearizable(CasRegister()), register)
+    verdict: Verdict = claim.check(one_by_one(*rows, final=[(0, last)]))
+    assert (verdict.valid, verdict.evidence["exposed"]) == (valid, exposed), verdict.why
+
+
+@pytest.mark.parametrize(("concern", "judged"), [("none", True), ("wait=1", False)])
+def test_linearizability_is_measured_beside_it(concern: str, judged: bool) -> None:
+    lost = one_by_one(write(1), write(2, "info"), read(2), final=[(0, 1)])
+    of = record(workload="register", write_concern=concern)
+    claims = judge(lost, of).claims
+    assert (claims["linearizable"].valid, claims["linearizable"].judged) == (False, judged)
+    assert ("acknowledged" in claims) is not judged
+
+
+def append(value: int, length: int, type: str = "ok") -> tuple:
+    return "append", type, [0, value], [0, [value, length]]
+
+
+def listed(*values: int) -> tuple:
+    return "read", "ok", [0, None], [0, list(values)]
+
+
+def transfer(number: int, amount: int, after: list[int], type: str = "ok") -> tuple:
+    asked = {"from": 0, "to": 1, "amount": 3, "number": number}
+    done = {**asked, "amount": amount, "balances": after}
+    return "transfer", type, [0, asked], [0, done]
+
+
+def balances(*each: int, transfers: list[int]) -> dict:
+    return {**{str(k): balance for k, balance in enumerate(each)}, "transfers": transfers}
+
+
+def question(answer: dict) -> tuple:
+    return "read", "ok", [0, None], [0, answer]
+
+
+def txn(f: str, type: str, *steps: list) -> tuple:
+    return f, type, [0, [[what, k, None if what == "r" else v] for what, k, v in steps]], [
+        0, [list(step) for step in steps]
+    ]  # fmt: skip
+
+
+def of_key(f: str, type: str, asked: object, answered: object) -> tuple:
+    return f, type, [0, asked], [0, answered]
+
+
+MORE = {"from": 2, "to": 0, "amount": 3, "number": 2}  # than there is
+DAY_MS = 10**8
+# Of each workload: rows that show a write which few replicas had, or depend on it, then the final
+# read without it; rows of which that final read lacks what was acknowledged; who must see that.
+OF_WORKLOADS = {
+    "sessions": (
+        [append(1, 1), append(2, 2, "info"), listed(1, 2)], [1],
+        [append(1, 1), append(2, 2), listed(1, 2)], ["acknowledged"],
+    ),
+    "replica-reads": (
+        [append(1, 1), append(2, 2, "info"), listed(1, 2), listed(1)], [1],
+        [append(1, 1), append(2, 2), listed(1, 2)], ["acknowledged"],
+    ),
+    "counter": (
+        [of_key("add", "ok", 1, [1, 1]), of_key("add", "info", 1, None),
+         of_key("read", "ok", None, 2), of_key("add", "ok", 1, [1, 2])], 2,
+        [of_key("add", "ok", 1, [1, 1]), of_key("add", "ok", 1, [1, 2]),
+         of_key("add", "ok", 1, [1, 3])],
+        ["acknowledged", "counter"],
+    ),
+    "bank": (
+        [transfer(0, 3, [7, 13]), transfer(1, 3, [4, 16], "info"),
+         question(balances(4, 16, 10, transfers=[0, 1])),
+         of_key("transfer", "ok", MORE, {**MORE, "amount": 0, "balances": [1, 99]})],
+        balances(7, 13, 10, transfers=[0]),
+        [transfer(0, 3, [7, 13]), transfer(1, 3, [4, 16])], ["acknowledged", "transfers"],
+    ),
+    "queue": (
+        [of_key("push", "ok", 1, [1, 1]), of_key("pop", "info", None, None),
+         of_key("pop", "ok", None, None), of_key("push", "ok", 2, [2, 2]),
+         of_key("pop", "ok", None, 1)], [2],
+        [of_key("push", "ok", 1, [1, 1]), of_key("push", "ok", 2, [2, 2]),
+         of_key("push", "ok", 3, [3, 3]), of_key("pop", "ok", None, 1)],
+        ["acknowledged", "queue"],
+    ),
+    "ttl": (
+        [("set", "info", [0, DAY_MS], None), of_key("read", "ok", None, 0),
+         of_key("left", "ok", None, DAY_MS - 1), of_key("read", "ok", None, None)], None,
+        [("set", "ok", [0, DAY_MS], [0, DAY_MS]), of_key("read", "ok", None, None)],
+        ["acknowledged", "ttl"],
+    ),
+    "lock": (
+        [of_key("acquire", "info", [1, None], None), of_key("acquire", "ok", [2, None], [2, None]),
+         of_key("acquire", "ok", [3, None], [3, 1])], 1,
+        [of_key("acquire", "ok", [1, None], [1, 1]), of_key("release", "ok", 1, [1, True]),
+         of_key("acquire", "ok", [2, None], [2, 2])],
+        ["acknowledged"],
+    ),
+    "keyspace": (
+        [("add", "info", [0, 1], None), of_key("contains", "ok", 1, [1, True]),
+         of_key("size", "ok", None, 1), of_key("remove", "ok", 1, [1, False]),
+         of_key("contains", "ok", 1, [1, False]), ("add", "ok", [0, 2], [0, 2])], [2],
+        [("add", "info", [0, 9], None), ("add", "ok", [0, 2], [0, 2]),
+         of_key("contains", "ok", 2, [2, False])], ["acknowledged"],
+    ),
+    "list-append": (
+        [txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),
+         txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]])], [["r", 0, []], ["r", 1, []]],
+        [txn("txn", "ok", ["append", 0, 1], ["append", 1, 2]),
+         txn("read", "ok", ["r", 0, [1]], ["r", 1, [2]])], ["acknowledged"],
+    ),
+    "rw-register": (
+        [txn("txn", "info", ["w", 0, 1]), txn("read", "ok", ["r", 0, 1], ["r", 1, None])],
+        [["r", 0, None], ["r", 1, None]],
+        [txn("txn", "ok", ["w", 0, 1]), txn("read", "ok", ["r", 0, 1], ["r", 1, None])],
+        ["acknowledged"],
+    ),
+    "commands": (
+        [of_key("write", "info", [["SET", "a", "1"], None], None),
+         of_key("write", "ok", [["SETNX", "a", "2"], None], [["SETNX", "a", "2"], 0]),
+         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], "1"]),
+         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], None])], ...,
+        [of_key("write", "ok", [["SET", "a", "1"], None], [["SET", "a", "1"], "OK"]),
+         of_key("read", "ok", [["GET", "a"], None], [["GET", "a"], None])],
+        ["acknowledged"],
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("workload", OF_WORKLOADS)
+def test_what_each_workload_judges(workload: str) -> None:
+    seen, last, lost, claims = OF_WORKLOADS[workload]
+    of = record(workload=workload, write_concern="wait=2")
+    final = None if last is ... else [(0, last)]
+    results = judge(one_by_one(*seen, final=final), of)
+    assert results.claims["linearizable"].valid is False, results.claims["linearizable"].why
+    assert results.claims["linearizable"].judged is False
+    for claim in claims:
+        assert results.claims[claim].valid is not False, results.claims[claim].why
+    results = judge(one_by_one(*lost, final=final), of)
+    for claim in claims:
+        assert results.claims[claim].valid is False, results.claims[claim].why
+
+
+def test_a_read_of_a_list_is_judged_by_the_rest_of_it() -> None:
+    """It shows an element that nobody acknowledged, and lacks one that was."""
+    of = record(workload="sessions", write_concern="wait=2")
+    stale = [append(1, 1), append(2, 2, "info"), append(3, 2), listed(1, 2)]
+    verdict = judge(one_by_one(*stale, final=[(0, [1, 3])]), of).claims["acknowledged"]
+    assert verdict.valid is False, verdict.why
+
+
+def test_an_element_is_confirmed_by_an_acknowledged_one_behind_it() -> None:
+    of = record(workload="list-append", write_concern="wait=2")
+    rows = [
+        txn("txn", "ok", ["append", 0, 1]),
+        txn("txn", "info", ["append", 0, 2]),
+        txn("txn", "ok", ["append", 0, 3]),
+        txn("read", "ok", ["r", 0, [1, 2, 3]]),
+        txn("read", "ok", ["r", 0, [1, 3]]),
+    ]
+    verdict = judge(one_by_one(*rows), of).claims["acknowledged"]
+    assert verdict.valid is False, verdict.why
+
+
+def test_a_transaction_is_confirmed_as_a_whole() -> None:
+    """Else its two elements would be judged apart, and a read would show half of it."""
+    of = record(workload="list-append", write_concern="wait=2")
+    rows = [
+        txn("txn", "info", ["append", 0, 1], ["append", 1, 2]),
+        txn("txn", "ok", ["append", 0, 3]),
+        txn("read", "ok", ["r", 0, [1, 3]], ["r", 1, [2]], ["r", 2, []]),
+    ]
+    verdict = judge(one_by_one(*rows), of).claims["acknowledged"]
+    assert verdict.valid is True, verdict.why
+    assert verdict.evidence["exposed"] == 0

@@ -1,0 +1,189 @@
+"""The audit of the log: each kind of violation, next to valid histories."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from harness.checkers.durability.commit_time import EARLY
+from harness.checkers.durability.log_audit import LogAudit
+from harness.history import History, Op
+from harness.history.events import (
+    DifferentKey,
+    Digests,
+    FaultBegan,
+    FaultEnded,
+    LogRead,
+    What,
+    operations,
+)
+from harness.history.recorded import Recorded
+from harness.violations import counted
+
+
+class Strings:
+    """`set` and `get` of a value at one key."""
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        return [("SET", "k", str(op.value))] if op.f == "set" else []
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        return [("SET", "k", str(op.value))] if op.f == "get" else []
+
+
+SAME = {"nodes": {"n1": "d", "n2": "d"}, "replay": "d", "copies": {"az1": 3, "az2": 2},
+        "compared": 2, "differing": [], "snapshots": {"s1": ["e", "e"]}}  # fmt: skip
+
+
+def audit(rows: list[tuple[str, str, Any]], log: list[str], digests: Any = SAME) -> Any:
+    ops: list[Op] = []
+    for process, (f, type, value) in enumerate(rows):
+        ops.append(Op(len(ops), len(ops), "invoke", process, f, None if f == "get" else value))
+        ops.append(Op(len(ops), len(ops), type, process, f, value, None, "n1", "primary"))
+    entries = [(i + 1, [["SET", "k", value]]) for i, value in enumerate(log)]
+    noted: list[What] = [LogRead(entries=entries)]
+    noted += [] if digests is None else [Digests(**digests)]
+    for what in noted:
+        ops += operations(what, None, len(ops), len(ops))
+    return LogAudit(Strings()).check(Recorded(History(ops)))
+
+
+@pytest.mark.parametrize(
+    ("sent", "written", "read", "early"),
+    [(10, 70, 65, 0), (10, 30, 65, 1), (10, 70, 30, 1), (90, 101, 102, 0), (110, 111, 112, 0)],
+)
+def test_no_write_shows_before_a_sync(sent: int, written: int, read: int, early: int) -> None:
+    """Syncs take 50 ms until 100 ms."""
+    ms = 10**6
+    ops = [
+        *operations(FaultBegan(fault="slow-disk", did={"fsync_ms": 50}), None, 0, 0),
+        *operations(FaultEnded(fault="slow-disk"), None, 0, 100 * ms),
+        Op(0, sent * ms, "invoke", 0, "set", 1),
+        Op(0, written * ms, "ok", 0, "set", 1, None, "n1", "primary"),
+        Op(0, sent * ms, "invoke", 1, "get", None),
+        Op(0, read * ms, "ok", 1, "get", 1, None, "n1", "primary"),
+        *operations(LogRead(entries=[(1, [["SET", "k", "1"]])]), None, 0, 200 * ms),
+        *operations(Digests(**SAME), None, 0, 200 * ms),
+    ]
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    verdict = LogAudit(Strings()).check(Recorded(History(ops)))
+    assert verdict.valid is not bool(early)
+    assert verdict.evidence.get("violations", {}) == ({EARLY: early} if early else {})
+
+
+def test_a_history_that_agrees_with_its_log_is_valid() -> None:
+    rows = [("set", "ok", 1), ("set", "fail", 2), ("set", "info", 3), ("set", "info", 4),
+            ("get", "ok", 3)]  # fmt: skip
+    assert audit(rows, ["1", "3"]).valid is True
+
+
+@pytest.mark.parametrize(
+    ("rows", "log", "what"),
+    [
+        ([("set", "ok", 1)], [], "acknowledged writes are not in the log"),
+        ([("set", "fail", 1)], ["1"], "failed writes are in the log"),
+        ([("set", "ok", 1)], ["1", "1"], "writes are in the log more than once"),
+        ([("set", "info", 1)], ["1", "1"], "writes are in the log more than once"),
+        ([("get", "ok", 1)], [], "values were read that were never committed"),
+    ],
+)
+def test_each_way_to_contradict_the_log_is_found(rows: Any, log: list[str], what: str) -> None:
+    verdict = audit(rows, log)
+    assert verdict.valid is False
+    assert verdict.why == counted(1, what)
+    (finding,) = verdict.evidence["findings"]
+    assert finding["kind"] == what
+    assert [row["index"] for row in finding["rows"]] == [0], "the operation is named"
+    assert "the transaction log" in finding["sentence"]
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"nodes": {"n1": "d", "n2": "other"}},
+        {"replay": "other"},
+        {"differing": ["az2 holds another entry 1.2"]},
+        {"snapshots": {"s1": ["e", "f"]}},
+        {"moved_wrong": ["the move m from s2 to s1 changed keys"]},
+    ],
+)
+def test_copies_that_differ_are_found(changed: dict[str, Any]) -> None:
+    assert audit([("set", "ok", 1)], ["1"], SAME | changed).valid is False
+
+
+@pytest.mark.parametrize(
+    ("number", "said"),
+    [
+        (1, "n2 differs from a replay of the transaction log in 1 key, k: it has string 1, "
+         "but the log has nothing"),
+        (7, "n2 differs from a replay of the transaction log in 7 keys, such as k: it has "
+         "string 1, but the log has nothing"),
+    ],
+)  # fmt: skip
+def test_a_key_that_differs_is_named(number: int, said: str) -> None:
+    keys = [{"holder": "n2", "key": "k", "held": "string 1", "logged": "nothing"}]
+    wrong = {"nodes": {"n1": "other", "n2": "other"}, "unlike": {"n2": number},
+             "keys": [DifferentKey(**each) for each in keys]}  # fmt: skip
+    verdict = audit([("set", "ok", 1)], ["1"], SAME | wrong)
+    assert verdict.why == f"n1 has digest other, but a replay of the log has d; {said}"
+    assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]
+
+
+def test_a_node_that_hid_its_keys_is_told_with_the_reason() -> None:
+    wrong = {"nodes": {"n1": "other"}, "hidden": {"n1": "does not show its keys: LOADING"}}
+    assert audit([("set", "ok", 1)], ["1"], SAME | wrong).why == (
+        "n1 has digest other, but a replay of the log has d, and does not show its keys: LOADING"
+    )
+
+
+def test_a_log_that_was_not_read_proves_nothing() -> None:
+    assert audit([("set", "ok", 1)], ["1"], None).valid == "unknown"
+    assert audit([("set", "ok", 1)], ["1"], {"error": "refused"}).valid == "unknown"
+    for nothing in ({"compared": 0}, {"copies": {"az1": 3, "az2": 0}}):
+        assert audit([("set", "ok", 1)], ["1"], SAME | nothing).valid == "unknown"
+
+
+class Pairs:
+    """`set` of a value at two keys."""
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        return [("SET", "a", str(op.value)), ("SET", "b", str(op.value))]
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        return []
+
+
+class Counted(Strings):
+    """`set` of a value, and of how many there are."""
+
+    def beside(self, op: Op) -> list[tuple[str, ...]]:
+        return [("INCR", "n")]
+
+
+@pytest.mark.parametrize(
+    ("workload", "entries", "type", "valid"),
+    [
+        (Pairs(), [[["SET", "a", "1"], ["SET", "b", "1"]]], "ok", True),
+        (Pairs(), [[["SET", "a", "1"]], [["SET", "b", "1"]]], "ok", False),
+        (Pairs(), [[["SET", "a", "1"]]], "info", False),
+        (Pairs(), [], "info", True),
+        (Counted(), [[["SET", "k", "1"], ["INCR", "n"]]], "ok", True),
+        (Counted(), [[["SET", "k", "1"]], [["INCR", "n"]]], "ok", False),
+        (Counted(), [[["INCR", "n"]]], "info", True),
+    ],
+)
+def test_the_effects_of_one_operation_are_in_one_entry(
+    workload: Any, entries: Any, type: Any, valid: bool
+) -> None:
+    ops = [Op(0, 0, "invoke", 0, "set", 1), Op(1, 1, type, 0, "set", 1, None, "n1")]
+    log = LogRead(entries=[(i + 1, effects) for i, effects in enumerate(entries)])
+    for what in (log, Digests(**SAME)):
+        ops += operations(what, None, len(ops), len(ops))
+    verdict = LogAudit(workload).check(Recorded(History(ops)))
+    assert verdict.valid is valid
+    for finding in verdict.evidence.get("findings", ()):
+        assert [row["index"] for row in finding["rows"]] == [0]
+        assert "a crash could preserve only part of it" in finding["sentence"]

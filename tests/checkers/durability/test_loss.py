@@ -1,0 +1,101 @@
+"""How much was lost, in seconds, from histories written by hand."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from harness.checkers.durability.loss import LossInSeconds
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history.events import Primaries, operations
+from harness.workloads.base import WorkloadOptions
+from harness.workloads.set import Set
+from tests.support.claims import MS, Row, overlapping
+
+Written = tuple[int, str, int]  # element, the node that acknowledged it, when, in ms
+
+
+def judge(
+    writes: list[Written],
+    final: list[int] | None,
+    most_s: float | None = None,
+    terms: Sequence[tuple[int, str]] = ((0, "n1"), (1000, "n2")),
+) -> Verdict:
+    """`terms`: since when which node was the primary, in ms."""
+    rows = [Row("add", "ok", [0, v], [0, [v, True]], ms - 1, ms) for v, _, ms in writes]
+    recorded = overlapping(rows, final=None if final is None else [(0, final)])
+    nodes = {v: node for v, node, _ in writes}
+    for op in recorded.history:
+        if op.f == "add" and op.type == "ok":
+            op.node = nodes[op.value[1][0]]
+    changes: list[tuple[int, str, str | None]] = [(ms * MS, "s1", node) for ms, node in terms]
+    end = len(recorded.history)
+    recorded.history.extend(operations(Primaries(changes=changes), None, end, 10**12))
+    workload = Set(WorkloadOptions(nodes=("n1", "n2"), concurrency=1))
+    return LossInSeconds(workload, most_s).check(recorded)
+
+
+# n1 is cut off after 1, and writes 2 and 3; n2 is promoted and writes 4 and 5, while n1 writes 6.
+SPLIT: list[Written] = [
+    (1, "n1", 100), (2, "n1", 300), (3, "n1", 500), (4, "n2", 1300), (6, "n1", 1400),
+    (5, "n2", 1500),
+]  # fmt: skip
+
+
+def test_all_lost_writes_are_in_the_evidence() -> None:
+    """By the positions of their invocations, each as the difference to the one before."""
+    writes: list[Written] = [(i, "n1", 10 * i) for i in range(1, 100)]
+    lost = judge([*writes, (100, "n2", 1500)], [1, 100]).evidence["lost_writes"]
+    assert lost == [2] * 98
+
+
+def losses(verdict: Verdict) -> list[tuple]:
+    return [tuple(loss.values()) for loss in verdict.evidence["losses"]]
+
+
+def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> None:
+    verdict = judge(SPLIT, [1, 4, 5])
+    assert losses(verdict) == [(3, "n1", "n2", 1.1)]
+    assert "3 of 6 acknowledged writes are lost, in a window of up to 1.100 s" in verdict.why
+    assert losses(judge([w for w in SPLIT if w[0] != 6], [1, 4, 5])) == [(2, "n1", "n2", 1.0)]
+
+
+def test_every_term_has_its_own_loss() -> None:
+    """Also one of which nothing is left."""
+    back: list[Written] = [(7, "n1", 3000), (8, "n1", 3500), (9, "n2", 4100)]
+    terms = [(0, "n1"), (1000, "n2"), (2500, "n1"), (4000, "n2")]
+    found = losses(judge([*SPLIT, *back], [1, 4, 5, 9], terms=terms))
+    assert found == [(3, "n1", "n2", 1.1), (2, "n1", "n2", 1.1)]
+
+
+def test_a_node_that_restarts_is_its_own_successor() -> None:
+    """Also if another one takes over much later. How long it was off is no loss."""
+    writes: list[Written] = [(1, "n1", 100), (2, "n1", 200), (5, "n1", 300), (3, "n1", 900),
+                             (4, "n2", 60_100)]  # fmt: skip
+    terms = [(0, "n1"), (60_000, "n2")]
+    assert losses(judge(writes, [1, 3, 4], terms=terms)) == [(2, "n1", "n1", 0.1)]
+
+
+@pytest.mark.parametrize(
+    ("writes", "final", "most_s", "valid"),
+    [
+        (SPLIT, [1, 4, 5], None, False),  # measured
+        (SPLIT, [1, 4, 5], 1.5, True),
+        (SPLIT, [1, 4, 5], 0.9, False),
+        (SPLIT, [1, 2, 3, 4, 5, 6], 0.0, True),
+        (SPLIT, None, 1.5, UNKNOWN),
+        ([], [], 1.5, UNKNOWN),
+        (SPLIT, [1, 2, 3, 4, 5], 0.0, False),
+        # Nobody knows how long it took until the next primary wrote, but it was longer than 2 s.
+        ([(1, "n1", 100), (2, "n1", 200)], [1], 1.5, UNKNOWN),
+        ([(1, "n1", 100), (2, "n1", 200), (3, "n1", 2300)], [1], 1.5, False),
+        ([(1, "n1", 100), (2, "n1", 200), (3, "n1", 2300)], [], 1.5, False),
+    ],
+)
+def test_a_bound_is_judged(
+    writes: list[Written], final: list[int] | None, most_s: float | None, valid: Valid
+) -> None:
+    verdict = judge(writes, final, most_s)
+    assert verdict.valid == valid
+    assert verdict.judged is (most_s is not None)

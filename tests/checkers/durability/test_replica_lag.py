@@ -1,0 +1,108 @@
+"""Writes are at risk for the whole time for which the promoted replica was behind."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness import pipeline
+from harness.history import History
+from harness.history.events import FaultBegan, FaultEnded, LagSeen, Primaries, What, operations
+from harness.history.record import Asked, Plan, PlannedFault
+from harness.history.recorded import Recorded
+from harness.results import Run
+from harness.spec import Spec
+from tests.checkers.test_scope import found, read, write
+from tests.support.claims import MS, overlapping
+
+Timed = tuple[int, What]  # at a time in ms
+
+
+def at_risk(*events: Timed, later: Sequence[tuple[int, str]] = ((10_000, "n2"),)) -> list[int]:
+    """Return the writes at risk in each failover, if n1 acknowledged one write a second, from 0.5 s
+    to 9.5 s. Servers have no persistence."""
+    run = overlapping([*(write("k", at, at + 1) for at in range(500, 10_000, 1000)),
+                       read("k", 20_000)])  # fmt: skip
+    changes = [(ms * MS, "s1", node) for ms, node in [(0, "n1"), *later]]
+    ops = list(run.history)
+    for ms, what in [*events, (21_000, Primaries(changes=changes))]:
+        ops += operations(what, None, len(ops), ms * MS)
+    record = replace(run.record, volatile="no AOF", asked=Asked(harms={"kill": ["memory"]}))
+    return [each.at_risk for each in found(Recorded(History(ops), record)).failovers]
+
+
+def lag(samples: dict[int, int | None]) -> Timed:
+    behind = {"n2": [*samples.values()], "n3": [0] * len(samples)}
+    return 21_000, LagSeen(times=[ms * MS for ms in samples], behind=behind)
+
+
+def fault(kind: str, start: int, end: int, did: Any, **effect: Any) -> list[Timed]:
+    return [
+        (start, FaultBegan(fault=kind, number=start, did=did)),
+        (end, FaultEnded(fault=kind, number=start, effective=True, effect=effect)),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("samples", "expected"),
+    [
+        ({0: 0}, 1),
+        ({0: 0, 4000: 30, 7000: 90, 10_100: None}, 7),
+        ({0: 0, 4000: None}, 7),  # paused
+        ({0: 0, 2000: 30, 3000: 0, 7000: 30}, 4),
+        ({0: 0, 2000: 30, 8000: 0}, 1),
+        ({0: 0, 4000: 30, 10_100: 0}, 7),  # a sample after the promotion proves nothing
+        ({3000: 30}, 10),
+    ],
+)
+def test_the_sampled_lag_decides(samples: dict[int, int | None], expected: int) -> None:
+    assert at_risk(lag(samples)) == [expected]
+
+
+def test_a_replica_that_restarted_empty_lacks_everything_until_it_catches_up() -> None:
+    kill = fault("kill", 7000, 8000, {"node": "n2"})
+    assert at_risk(*kill, lag({0: 0, 7100: None})) == [10]
+    assert at_risk(*kill, lag({0: 0, 7100: None, 9000: 0})) == [1]
+    assert at_risk(*fault("pause", 7000, 8000, {"node": "n2"}), lag({0: 0, 7100: None})) == [4]
+
+
+def test_a_replica_that_missed_two_primaries_lacks_the_writes_of_both() -> None:
+    assert at_risk(lag({0: 0, 4000: 30}), later=[(10_000, "n3"), (15_000, "n2")]) == [1, 7]
+
+
+@pytest.mark.parametrize(
+    ("faults", "expected"),
+    [
+        (fault("pause", 4000, 11_000, {"node": "n2"}), 7),
+        (fault("pause", 4000, 11_000, {"node": "n3"}), 1),
+        (fault("pause", 4000, 6000, {"node": "n2"}), 1),
+        (fault("slow", 2000, 6000, {"node": "n2"}) + fault("pause", 5000, 9900, {"node": "n2"}), 9),
+        (fault("partition", 4000, 11_000, {}, by_link={"n1>n2": 9}), 7),
+        (fault("partition", 4000, 11_000, {"cut": ["n2"]}, by_link={"n1>n3": 9}), 1),
+    ],
+)
+def test_without_samples_the_faults_decide(faults: list[Timed], expected: int) -> None:
+    assert at_risk(*faults) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("kind", "arguments"),
+    [("partition-one", {}), ("pause", {"victim": "n2"}), ("kill", {"victim": "n2"})],
+)
+def test_every_lost_write_was_at_risk(tmp_path: Path, kind: str, arguments: Any) -> None:
+    spec = Spec(target="redis-model", environment="simulated", workload="set", nodes=2, rate=50,
+                time_limit_s=8, beyond_tolerance=True, seed=1)  # fmt: skip
+    faults = (
+        PlannedFault(at_s=2, fault=kind, arguments=arguments, until_s=6),
+        PlannedFault(at_s=4, fault="partition-one", arguments={}, until_s=7),
+        PlannedFault(at_s=6.2, fault="failover", arguments={}, until_s=7),
+    )
+    pipeline.execute(spec, Run(tmp_path / "run"), plan=Plan(faults=faults))
+    results = pipeline.judge(Run(tmp_path / "run")).results
+    lost = sum(each["writes"] for each in results.claims["loss"].evidence["losses"])
+    (failover,) = results.tested.failovers
+    assert 50 < lost <= failover.at_risk

@@ -1,0 +1,81 @@
+"""What every replica has, as WAIT said, is in every later read."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from harness.checkers.durability.wait import LOST, KeptByReplicas
+from harness.checkers.verdict import Verdict
+from harness.history.events import FaultBegan, FaultEnded, operations
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from tests.support.claims import MS, Row, overlapping
+
+
+def write(value: int, call: int, ret: int | None) -> Row:
+    return Row("write", "ok", [0, value], [0, value], call, ret)
+
+
+def read(value: int | None, call: int, ret: int) -> Row:
+    return Row("read", "ok", [0, None], [0, value], call, ret, role="replica")
+
+
+def judge(*rows: Row, sure: set[int]) -> Verdict:
+    """`sure`: the values whose writes every replica had."""
+    made = overlapping(rows).history
+    ops = [
+        replace(op, everywhere=op.f == "write" and op.type == "ok" and op.value[1] in sure)
+        for op in made
+    ]
+    return KeptByReplicas(["kill"]).check(Recorded(History(ops), None, fenced=False))
+
+
+def test_a_later_read_of_an_older_value_or_of_nothing_is_a_violation() -> None:
+    for seen in (1, None):
+        verdict = judge(write(1, 0, 1), write(2, 2, 3), read(seen, 4, 5), sure={2})
+        assert verdict.valid is False
+        assert verdict.evidence["violations"] == {LOST: 1}
+        assert "WAIT had confirmed it on every replica at 0.003 s" in verdict.why
+        assert verdict.evidence["lost_writes"] == [2]
+
+
+def test_reads_of_it_of_a_newer_value_or_of_a_concurrent_one_are_valid() -> None:
+    rows = [write(1, 0, 3), write(2, 2, 5), write(3, 6, 9)]
+    for seen in (1, 2, 3):  # 1 may have been written after 2
+        verdict = judge(*rows, read(seen, 7, 8), sure={2})
+        assert verdict.valid is True
+        assert verdict.evidence == {"writes": 1, "reads": 1}
+
+
+def test_a_value_that_one_replica_has_may_be_lost() -> None:
+    verdict = judge(write(1, 0, 1), write(2, 2, 3), read(1, 4, 5), sure=set())
+    assert (verdict.valid, verdict.judged) == ("unknown", False)
+
+
+def test_a_read_that_began_before_may_show_the_older_value() -> None:
+    rows = [write(1, 0, 1), write(2, 3, 5), read(1, 4, 6), read(2, 7, 8)]
+    assert judge(*rows, sure={2}).valid is True
+
+
+def test_nothing_is_claimed_while_slots_move() -> None:
+    began = FaultBegan(fault="move-slots", did={"first": 0})
+    ended = FaultEnded(fault="move-slots", effective=True)
+
+    def judged(write_at: int, read_at: int) -> Verdict:
+        """Judge a write and a read that lacks it; slots move from 10 to 20 ms."""
+        ops = []
+        rows = [(write_at, "write", 1, True), (read_at, "read", None, False)]
+        for at, f, value, everywhere in rows:
+            ops += [
+                Op(0, at * MS, "invoke", at, f, [0, value]),
+                Op(0, (at + 1) * MS, "ok", at, f, [0, value], everywhere=everywhere),
+            ]
+        ops += [*operations(began, None, 0, 10 * MS), *operations(ended, None, 0, 20 * MS)]
+        ops.sort(key=lambda op: op.time)
+        history = History(replace(op, index=i) for i, op in enumerate(ops))
+        return KeptByReplicas([], ["move-slots"]).check(Recorded(history, None, fenced=False))
+
+    assert judged(1, 5).valid is False
+    assert judged(25, 30).valid is False
+    for write_at, read_at in ((1, 15), (1, 30), (12, 15), (12, 30)):
+        assert judged(write_at, read_at).valid == "unknown"

@@ -1,0 +1,248 @@
+"""For how long writes fail."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.checkers.health.availability import Availability, hardly_served
+from harness.checkers.verdict import UNKNOWN, Valid
+from harness.history.events import FaultBegan, SlotsSeen, operations
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.topology import slot_of
+from tests.support.claims import MS, Row, overlapping
+from tests.support.exploration import seeds
+
+
+def write(call: int, ret: int, type: str = "ok") -> Row:
+    return Row("write", type, [0, call], [0, call], call, ret)
+
+
+def read(call: int) -> Row:
+    return Row("read", "ok", [0, None], [0, 1], call, call + 1)
+
+
+@pytest.mark.parametrize(
+    ("rows", "valid"),
+    [
+        ([write(0, 1), write(500, 501), write(900, 901)], True),  # nobody tried in between
+        ([write(0, 1), write(100, 300, "fail"), write(1300, 1301)], False),
+        ([write(0, 1), write(100, 300, "fail"), write(1000, 1001)], True),
+        # Reads alone are no availability.
+        ([write(0, 1), write(100, 300, "info"), read(500), read(900), write(1300, 1301)], False),
+        # It did not come back.
+        ([write(0, 1), write(100, 300, "fail"), read(1500)], False),
+        ([write(100, 300, "fail"), read(1500)], False),
+        ([read(0), read(2000)], UNKNOWN),
+    ],
+)
+def test_a_bound_is_judged_from_the_first_attempt_to_the_next_success(
+    rows: list[Row], valid: Valid
+) -> None:
+    verdict = Availability(1.0, frozenset({"read"})).check(overlapping(rows))
+    assert verdict.valid == valid, verdict.why
+    assert verdict.judged
+    assert not Availability().check(overlapping(rows)).judged
+
+
+def test_an_application_that_rests_is_not_kept_waiting() -> None:
+    rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
+    kept = Availability(1.0).check(overlapping(rows))
+    rested = Availability(1.0, steady=False).check(overlapping(rows))
+    assert (kept.valid, rested.valid) == (False, True)
+    measured = Availability(steady=False).check(overlapping(rows))
+    assert (measured.judged, measured.why) == (False, "the longest write outage lasted 0.200 s")
+    assert hardly_served(measured) is None
+
+
+def test_a_driver_that_waits_for_a_primary_is_seen_by_the_writes_around_the_fault() -> None:
+    recorded = overlapping([write(0, 1), write(1000, 1001), write(4000, 4001), write(9000, 9001)])
+    assert "apart" not in Availability(steady=False).check(recorded).why
+    for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
+        recorded.history.append(op)
+    measured = Availability(steady=False).check(Recorded(recorded.history))
+    assert measured.why.endswith("that spans the start of a fault was 3.000 s")
+
+
+def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
+    rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
+        ("a", "ok", 0), ("b", "ok", 2), ("a", "fail", 100), ("b", "ok", 700), ("a", "fail", 900),
+        ("b", "ok", 1400), ("a", "ok", 1500),
+    ])]  # fmt: skip
+    history = overlapping(rows).history
+    at = Availability(1.0, keys_of=lambda op: [op.value[0]])
+    assert at.check(Recorded(history)).valid is True
+    owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
+    assert slot_of("b") < slot_of("a")
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    verdict = at.check(Recorded(History([*history, *more])))
+    assert verdict.valid is False
+    assert "the longest write outage in s2 lasted 1.401 s" in verdict.why
+
+
+@pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
+def test_a_list_of_owners_that_was_cut_proves_no_bound(end: str) -> None:
+    rows = [Row("write", "ok", [key, 1], [key, 1], at, at + 1) for key, at in (("a", 0), ("b", 2))]
+    history = overlapping(rows).history
+    owned = SlotsSeen(owners={"n1": f"0-3999=s1 {end}… (900 ranges, sha256 0a1b)"})
+    assert slot_of("b") < 4000 < slot_of("a")
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    recorded = Recorded(History([*history, *more]))
+    assert Availability(1.0, keys_of=lambda op: [op.value[0]]).check(recorded).valid == "unknown"
+    assert Availability(keys_of=lambda op: [op.value[0]]).check(recorded).valid is True
+
+
+def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
+    """A shard was accused of 17 s, in which no client had written to it: memorydb with three shards
+    and `kill`, seed 10 on 2026-12-21."""
+    rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
+        ("a", "fail", 0), ("a", "fail", 300), ("b", "ok", 310), ("b", "ok", 5000),
+        ("a", "ok", 5001),
+    ])]  # fmt: skip
+    history = overlapping(rows).history
+    owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    verdict = Availability(1.0, keys_of=lambda op: [op.value[0]]).check(
+        Recorded(History([*history, *more]))
+    )
+    assert verdict.valid is True, verdict.why
+    assert verdict.evidence["longest_outage_s_by_shard"]["s2"] == 0.301
+    assert verdict.evidence["longest_outage_s"] == 0.311  # until the success in s1
+
+
+@pytest.mark.parametrize(
+    ("last", "longest_s"),
+    [
+        ("fail", 20.001),  # nobody knows that it was back in between: no write had succeeded
+        ("ok", 8.0),  # its pause may be the clients' own
+    ],
+)
+def test_failures_without_a_success_between_them_are_one_outage(
+    last: str, longest_s: float
+) -> None:
+    """Clients tried a shard every two seconds, and each pause ended the outage."""
+    tries = [("a", "ok", 0), *(("a", "fail", at) for at in range(2000, 11_000, 2000))]
+    tries += [("b", "ok", at) for at in range(500, 22_500, 1000)]
+    tries += [("a", last, 22_000), ("a", "ok", 22_001)]
+    rows = [Row("write", type, [key, i], [key, i], at, at) for i, (key, type, at) in
+            enumerate(tries)]  # fmt: skip
+    history = overlapping(rows).history
+    owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    verdict = Availability(10.0, keys_of=lambda op: [op.value[0]]).check(
+        Recorded(History([*history, *more]))
+    )
+    assert verdict.valid is (longest_s <= 10), verdict.why
+    assert f"in s2 lasted {longest_s:.3f} s" in verdict.why
+
+
+@pytest.mark.parametrize(
+    ("rows", "missing"),
+    [
+        ([write(at, at + 1) for at in range(0, 10_000, 2000)], None),  # a low rate is no outage
+        ([write(0, 1), write(1000, 3000, "info"), write(9000, 9001), write(10_000, 10_001)], "80%"),
+        ([write(0, 1), write(1000, 3000, "info"), write(4000, 4001), write(10_000, 10_001)], None),
+        ([write(0, 9000), write(10_000, 10_001)], "90%"),  # who waits for an answer tries, too
+        ([write(0, 1), write(2, 10_000, "info")], "100%"),
+    ],
+)
+def test_a_primary_that_is_missing_most_of_the_time_is_told(
+    rows: list[Row], missing: str | None
+) -> None:
+    told = hardly_served(Availability().check(overlapping(rows)))
+    assert told is None if missing is None else f"for {missing} of the time" in str(told)
+
+
+def test_the_primary_of_one_shard_may_be_missing() -> None:
+    rows = [Row("write", "ok", ["b", at], ["b", at], at, at + 1) for at in range(0, 10_000, 100)]
+    rows.append(Row("write", "info", ["a", 1], ["a", 1], 1000, 9999))
+    history = overlapping(rows).history
+    owned = SlotsSeen(owners={"n1": f"0-{slot_of('b')}=s1 {slot_of('b') + 1}-16383=s2"})
+    more = operations(owned, None, len(history), history[-1].time + 1)
+    verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
+        Recorded(History([*history, *more]))
+    )
+    assert "primary was available 100% of the time" in verdict.why
+    assert "s2 had no available primary for 90% of the time" in str(hardly_served(verdict))
+
+
+SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots
+
+
+def sharded(attempts: list[tuple[int, str, bool]]) -> Recorded:
+    """Return a history of writes that take 1 ms each, given as (time in ms, shard, succeeded)."""
+    rows = [
+        Row("write", "ok" if ok else "fail", [SHARD_KEYS[s], at], [SHARD_KEYS[s], at], at, at + 1)
+        for at, s, ok in attempts
+    ]
+    history = overlapping(rows).history
+    owners = " ".join(f"{slot_of(key)}-{slot_of(key)}={s}" for s, key in SHARD_KEYS.items())
+    seen = operations(SlotsSeen(owners={"n1": owners}), None, len(history), history[-1].time)
+    return Recorded(History([*history, *seen]))
+
+
+def test_an_outage_that_the_workload_meets_in_one_shard_after_another_is_one_outage() -> None:
+    failing = [(100 * i, f"s{1 + i // 70}", False) for i in range(1, 210)]
+    run = sharded([(0, "s1", True), *failing, (21_100, "s3", True)])
+    verdict = Availability(10, keys_of=lambda op: [op.value[0]]).check(run)
+    assert verdict.valid is False
+    assert verdict.why.startswith("the longest write outage lasted 21.001 s, more than the 10 s")
+    assert max(verdict.evidence["longest_outage_s_by_shard"].values()) < 10
+    assert {"windows", "window_count", "recoveries", "available", "by_shard"} < {*verdict.evidence}
+
+
+def longest_outage_ms(attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool) -> int:
+    """The oracle: an outage lasts from a failure to the next success. Clients that may idle for a
+    second are known to have failed only until their last failure."""
+    longest, first, last = 0, None, 0
+    for at, _, ok in [*attempts, (end, "", None)]:
+        if ok is False:
+            first, last = at if first is None else first, at + 1
+            continue
+        done = at + 1 if ok else end
+        if first is not None:
+            longest = max(longest, (last if may_idle and at - last > 1000 else done) - first)
+        longest, first = max(longest, done - at), None
+    return longest
+
+
+@pytest.mark.parametrize("steady", [True, False])
+def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
+    verdicts = set()
+    for seed in seeds(300):
+        rng = random.Random(seed)
+        attempts, at, shard, down = [], 0, "s1", set()
+        for _ in range(60):
+            at += rng.choice((2, 50, 200, 200, 700, 1500))
+            shard = rng.choice([*SHARD_KEYS]) if rng.random() < 0.2 else shard
+            down = {*rng.sample([*SHARD_KEYS], rng.randint(0, 3))} if rng.random() < 0.1 else down
+            attempts.append((at, shard, shard not in down))
+        used = sorted({shard for _, shard, _ in attempts})
+        overall = longest_outage_ms(attempts, at + 1, may_idle=not steady)
+        by_shard = {
+            s: longest_outage_ms(
+                [a for a in attempts if a[1] == s], at + 1, may_idle=not steady or len(used) > 1
+            )
+            for s in used
+        }
+        checker = Availability(8, keys_of=lambda op: [op.value[0]], steady=steady)
+        verdict = checker.check(sharded(attempts))
+        assert verdict.evidence["longest_outage_s"] == overall / 1000, seed
+        measured = verdict.evidence["longest_outage_s_by_shard"]
+        assert measured == {s: ms / 1000 for s, ms in by_shard.items()}, seed
+        assert verdict.valid is (max(overall, *by_shard.values()) <= 8000), seed
+        verdicts.add(verdict.valid)
+    assert verdicts == {True, False}
+
+
+def test_reads_that_a_demoted_primary_answers_do_not_hide_an_outage() -> None:
+    history = overlapping(
+        [write(0, 1), *map(read, range(100, 2000, 100)), write(2000, 2001)]
+    ).history
+    for op in history:
+        if (op.f, op.type) == ("read", "ok"):
+            op.role = "replica"
+    windows = Availability().check(Recorded(history)).evidence["windows"]
+    assert windows == [{"from": 100 * MS, "to": 2001 * MS}]

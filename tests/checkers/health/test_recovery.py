@@ -1,0 +1,48 @@
+"""The claim that a database serves again in time after the last fault."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.health.recovery import Recovers
+from harness.checkers.verdict import UNKNOWN
+from harness.history.events import Settled, operations
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+
+
+def verdict(settled: Settled | None, error: str | None = None):
+    ops = [] if settled is None else operations(settled, error, 0, 0)
+    return Recovers(10.0).check(Recorded(History(ops)))
+
+
+@pytest.mark.parametrize(
+    ("settled", "error", "valid"),
+    [
+        (Settled(ms=9_000, waited_ms=9_000), None, True),
+        (Settled(ms=11_000, waited_ms=11_000), None, False),
+        (Settled(waited_ms=10_100), "n2 does not follow", False),
+        # The harness gave up earlier, or could not run itself: that accuses nobody.
+        (Settled(waited_ms=100), "n2 ended", UNKNOWN),
+        (Settled(), "the network could not be healed", UNKNOWN),
+        (Settled(ms=11_000, waited_ms=11_000, stalled_ms=1_100), None, UNKNOWN),
+        (Settled(waited_ms=10_100, stalled_ms=1_100), "n2 does not follow", UNKNOWN),
+        (Settled(ms=9_000, waited_ms=9_000, stalled_ms=5_000), None, True),
+        (Settled(waited_ms=10_100, unfinished=True), "n2 was told nothing", UNKNOWN),
+        (None, None, UNKNOWN),
+    ],
+)
+def test_only_a_database_that_had_the_time_and_did_not_recover_is_accused(
+    settled: Settled | None, error: str | None, valid: object
+) -> None:
+    found = verdict(settled, error)
+    assert found.valid == valid, found.why
+    if valid is False:
+        assert "10 s after the faults were healed" in found.why
+
+
+def test_servers_that_are_not_ours_get_the_time_that_their_settings_need() -> None:
+    settled = operations(Settled(ms=63_500, waited_ms=63_500, usual_ms=70_000), None, 0, 0)
+    recorded = Recorded(History(settled))
+    assert Recovers(None).check(recorded).valid is True
+    assert Recovers(60.0).check(recorded).valid is False

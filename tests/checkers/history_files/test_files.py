@@ -1,0 +1,26 @@
+"""How the values of a history file are told apart."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from harness.checkers.history_files import loading
+
+STEPS = [["r", "x", None], ["w", "y", 1]]
+
+
+@pytest.mark.parametrize(
+    ("value", "grouped", "steps"),
+    [
+        (STEPS, False, True),
+        ([7, STEPS], True, True),
+        ([7, STEPS], False, False),
+        (STEPS, True, True),
+        ([], True, False),
+        ([7, 1], True, False),
+    ],
+)
+def test_transactions_are_known_by_their_steps(value: Any, grouped: bool, steps: bool) -> None:
+    assert loading._is_steps(value, grouped) is steps

@@ -1,0 +1,48 @@
+"""`harness check --model all`: what it says where models were not decided."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.checkers.budget import Spent
+from harness.checkers.history_files import model_matching
+from harness.checkers.history_files.check import Reading
+from harness.checkers.verdict import UNKNOWN, Verdict
+from tests.cli.test_check import jsonl
+
+WRONG = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))
+
+
+def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> Verdict:
+    """Judge a queue that returns what nobody enqueued; some models use up their time."""
+    path, check = tmp_path / "a.jsonl", model_matching.check_model
+    path.write_text(WRONG)
+
+    def check_model(subject: object, model: str, meter: object) -> Verdict:
+        if model in undecided:
+            raise Spent("time")
+        return check(subject, model, meter)
+
+    monkeypatch.setattr(model_matching, "check_model", check_model)
+    monkeypatch.setattr(model_matching._Fitting, "_consistency", lambda *_, **__: {})
+    return model_matching.check_all(path, Reading(model="all", seconds=300)).verdict
+
+
+def test_none_holds_only_if_all_were_refuted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    verdict = judged(tmp_path, monkeypatch)
+    assert verdict.valid is False
+    assert verdict.why.endswith("; none of them holds")
+
+
+def test_one_model_that_was_not_decided_leaves_the_whole_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    verdict = judged(tmp_path, monkeypatch, "unordered-queue")
+    assert verdict.valid == UNKNOWN
+    assert verdict.why.endswith(
+        "; the history is not known to satisfy any of them; not decided: unordered-queue"
+    )

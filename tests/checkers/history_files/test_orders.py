@@ -1,0 +1,140 @@
+"""The order that explains a small valid history: legal, and in the order of time or of clients."""
+
+from __future__ import annotations
+
+import json
+import random
+from itertools import combinations
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.checkers.history_files.check import Checked, Reading, check_file
+from harness.checkers.history_files.orders import BEGINS, COMMITS, Snapshots, orders
+from harness.models.base import INCONSISTENT
+from harness.models.transactions import Transactions
+from tests.support.exploration import seeds
+
+Event = tuple[float, str, int, str, Any]
+
+
+def recorded(path: Path, seed: int, processes: int, count: int, *, stale: bool = False) -> None:
+    """Write a history of a register, whose operations took effect at a random moment between call
+    and return. `stale`: and those of a process lag behind the others."""
+    chance = random.Random(seed)
+    free = dict.fromkeys(range(processes), 0.0)
+    ops = []
+    for _ in range(count):
+        process = min(free, key=free.__getitem__)
+        call = free[process] + chance.random()
+        at = call + chance.random() * 3
+        free[process] = at + chance.random() * 3
+        lag = 7 * process if stale else 0
+        ops.append((at - lag, call, free[process], process, chance.random() < 0.5))
+    events: list[Event] = []
+    state = None
+    for value, (_, call, ret, process, writes) in enumerate(sorted(ops)):
+        f, state = ("write", value) if writes else ("read", state)
+        events.append((call, "invoke", process, f, value if writes else None))
+        events.append((ret, "ok", process, f, state))
+    path.write_text("".join(
+        json.dumps({"index": i, "time": i, "type": kind, "process": process, "f": f,
+                    "value": value}) + "\n"
+        for i, (_, kind, process, f, value) in enumerate(sorted(events, key=lambda e: e[0]))
+    ))  # fmt: skip
+
+
+def checked(path: Path, model: str) -> Checked:
+    return check_file(path, Reading(model=model, nil_is_a_value=True))
+
+
+@pytest.mark.parametrize("seed", seeds(6))
+@pytest.mark.parametrize("model", ["register", "sequential"])
+def test_an_order_explains_all_answers(tmp_path: Path, seed: int, model: str) -> None:
+    """It is replayed on a variable, and compared with the order of time, or of each client."""
+    path = tmp_path / "a.jsonl"
+    recorded(path, seed, 5, 40, stale=model == "sequential")
+    found = checked(path, model)
+    (witness,) = orders(found)
+    (order,) = witness.orders
+    pairs = [found.recorded.by_index[index] for index in order.order]
+    assert sorted(order.order) == [pair.invoke.index for pair in found.recorded.pairs]
+    state = None
+    for pair, told in zip(pairs, order.states, strict=True):
+        assert pair.done is not None
+        assert pair.invoke.f == "write" or pair.done.value == state
+        state = pair.done.value
+        assert told in (str(state), "nothing", "empty")
+    for one, later in combinations(pairs, 2):
+        assert later.done is not None
+        if model == "register" or one.invoke.process == later.invoke.process:
+            assert later.done.index > one.invoke.index
+    kept = (
+        "between its invocation and its completion"
+        if model == "register"
+        else "preserves each client's order"
+    )
+    assert kept in witness.sentence
+
+
+def test_what_never_answered_takes_effect_only_where_it_was_seen(tmp_path: Path) -> None:
+    path = tmp_path / "a.jsonl"
+    events = [("invoke", 0, "write", 1), ("invoke", 1, "write", 2), ("invoke", 2, "read", None),
+              ("ok", 2, "read", 2)]  # fmt: skip
+    path.write_text("".join(
+        json.dumps(dict(zip(("type", "process", "f", "value"), event, strict=True))) + "\n"
+        for event in events
+    ))  # fmt: skip
+    (witness,) = orders(checked(path, "register"))
+    assert witness.orders[0].order == [1, 2]
+    assert witness.operations == [0, 1, 2]
+
+
+def test_only_small_valid_histories_have_an_order(tmp_path: Path) -> None:
+    path = tmp_path / "a.jsonl"
+    recorded(path, 1, 2, 61)
+    assert orders(checked(path, "register")) == []
+    recorded(path, 1, 5, 40, stale=True)
+    found = checked(path, "register")
+    assert found.verdict.valid is False
+    assert orders(found) == []
+
+
+def transactions(path: Path, *steps: list[list[Any]]) -> None:
+    """Write transactions that are all under way at once."""
+    path.write_text("".join(
+        json.dumps({"type": kind, "process": i, "f": "txn", "value": its}) + "\n"
+        for kind in ("invoke", "ok") for i, its in enumerate(steps)
+    ))  # fmt: skip
+
+
+def test_a_write_skew_is_explained_by_snapshots(tmp_path: Path) -> None:
+    """Both read before either writes, as no serial order does."""
+    path = tmp_path / "a.jsonl"
+    transactions(path, [["r", "x", None], ["w", "y", 1]], [["r", "y", None], ["w", "x", 2]])
+    (witness,) = orders(checked(path, "snapshot-isolation"))
+    (order,) = witness.orders
+    assert order.order == [0, 1, 0, 1]
+    assert order.states == ["empty", "empty", "y: 1", "x: 2, y: 1"]
+
+
+def test_snapshots_do_not_explain_a_lost_update() -> None:
+    model = Snapshots(Transactions())
+    steps = (("r", "x", None), ("w", "x", 1)), (("r", "x", None), ("w", "x", 2))
+    state = model.init()
+    for i, its in enumerate(steps):
+        state = model.step(state, BEGINS, (i, its), True)
+    assert model.step(state, COMMITS, (0, steps[0]), True) is INCONSISTENT
+    assert model.step(state, COMMITS, (1, steps[1]), True) is INCONSISTENT
+    alone = model.step(model.init(), BEGINS, (0, steps[0]), True)
+    assert model.told(model.step(alone, COMMITS, (0, steps[0]), True)) == "x: 1"
+
+
+def test_transactions_of_a_serializable_history_are_in_one_order(tmp_path: Path) -> None:
+    path = tmp_path / "a.jsonl"
+    transactions(path, [["r", "x", 2]], [["append", "l", 1], ["w", "x", 1]],
+                 [["r", "l", [1]], ["w", "x", 2]])  # fmt: skip
+    (witness,) = orders(checked(path, "serializable"))
+    assert witness.orders[0].order == [1, 2, 0]
+    assert witness.orders[0].states == ["l: 1, x: 1", "l: 1, x: 2", "l: 1, x: 2"]

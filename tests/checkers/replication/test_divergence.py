@@ -1,0 +1,21 @@
+"""What is claimed of copies where the primary holds no key of the run."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.replication.divergence import SameCopies
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+
+
+@pytest.mark.parametrize(
+    ("events", "judged"), [(["compared"], True), (["traffic", "compared"], False)]
+)
+def test_only_an_application_may_leave_nothing_to_compare(events: list[str], judged: bool) -> None:
+    values = {"traffic": {"commands": 2}, "compared": {"keys": 2, "held": 0, "replicas": ["n2"]}}
+    history = History()
+    for i, name in enumerate(events):
+        history.append(Op(2 * i, i, "invoke", "nemesis", name))
+        history.append(Op(2 * i + 1, i, "info", "nemesis", name, values[name]))
+    assert SameCopies().check(Recorded(history)).judged is judged

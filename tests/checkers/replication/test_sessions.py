@@ -1,0 +1,116 @@
+"""Which models of consistency held at the primary and at each node."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.datatypes.transactions import StrongestLevel
+from harness.checkers.durability.wait import LOST, KeptByReplicas
+from harness.checkers.replication.sessions import ModelsByNode
+from harness.history import History, Op
+from harness.history.recorded import Recorded
+
+
+def recorded(*operations: tuple) -> Recorded:
+    """Return a history of (process, f, node or None, value[, whether every replica had it]), one
+    operation after the other."""
+    ops = History()
+    for process, f, node, value, *everywhere in operations:
+        asked = [0, value if f == "append" else None]
+        ops.append(Op(len(ops), len(ops), "invoke", process, f, asked, node=node))
+        answer = [value, None] if f == "append" else value
+        ops.append(Op(len(ops), len(ops), "ok", process, f, [0, answer], None, node or "n1",
+                      everywhere=bool(everywhere)))  # fmt: skip
+    return Recorded(ops)
+
+
+def ladder(*operations: tuple, prefixes: bool = False) -> dict[str, tuple[list[str], list[str]]]:
+    """Return the models that held and those that broke, by place."""
+    verdict = ModelsByNode(prefixes=prefixes).check(recorded(*operations))
+    return {p["where"]: (p["held"], list(p["broke"])) for p in verdict.evidence["ladder"]}
+
+
+GUARANTEES = ["read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads"]
+APPENDS = (0, "append", None, 1), (0, "append", None, 2), (9, "read", None, [1, 2])
+
+
+def test_a_replica_that_lags_breaks_what_a_client_knows_of_its_own_writes() -> None:
+    found = ladder(*APPENDS, (0, "read", "n2", [1]), (1, "read", "n2", [1, 2]))
+    assert found["primary"] == (["linearizable"], [])
+    held, broke = found["n2"]
+    assert held == GUARANTEES[1:]
+    strong = ["linearizable", "sequential", "causal-convergence", "causal-memory", "causal"]
+    assert broke == [*strong, "read-your-writes"]
+    told = ModelsByNode(prefixes=False).check(recorded(*APPENDS, (0, "read", "n2", [1]))).why
+    assert "monotonic-writes and writes-follow-reads but violate causal consistency and " in told
+
+
+def test_a_client_that_goes_from_one_replica_to_another_reads_backwards() -> None:
+    found = ladder(*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n3", [1]))
+    assert found["n2"][0] == ["linearizable"]
+    assert found["n3"] == (["sequential"], ["linearizable"])
+    assert "monotonic-reads" in found["any node"][1]
+
+
+def test_what_a_node_showed_one_client_it_shows_all_others() -> None:
+    reads = (1, "read", "n2", [1, 2]), (2, "read", "n2", [1])
+    promised = ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads))
+    assert promised.valid is False
+    assert "reads on n2 went back in time: key 0 had 2 values" in promised.why
+    assert ModelsByNode(prefixes=True).check(recorded(*APPENDS, *reads[::-1])).valid is True
+    assert ModelsByNode(prefixes=False).check(recorded(*APPENDS, *reads)).valid is True
+
+
+def test_after_wait_a_client_finds_its_writes_at_any_node() -> None:
+    waited = ladder((0, "append", None, 1, True), (0, "append", None, 2), (0, "read", "n2", [1]))
+    assert "read-your-writes" in waited["any node"][1]
+    assert "read-your-writes" not in waited["any node, after WAIT"][1]
+
+
+def test_what_the_target_promises_is_judged() -> None:
+    backwards = (*APPENDS, (1, "read", "n2", [1, 2]), (1, "read", "n2", [1]))
+    for prefixes in (True, False):
+        verdict = ModelsByNode(prefixes=prefixes).check(recorded(*backwards))
+        assert verdict.judged is prefixes
+        assert verdict.valid is not prefixes
+    assert "reads on n2 violate monotonic-reads: client 1 read [1]" in ModelsByNode(
+        prefixes=True).check(recorded(*backwards)).why  # fmt: skip
+
+
+def test_a_promise_that_was_not_decided_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.checkers.consistency.sessions.APPENDS_MAX", 1)
+    rows = (*APPENDS, (2, "read", "n2", [1]), (0, "read", "n2", [1]))
+    assert ModelsByNode(prefixes=True).check(recorded(*rows)).valid == "unknown"
+
+
+def test_without_a_read_of_a_node_it_is_unknown() -> None:
+    assert ModelsByNode(prefixes=True).check(recorded(*APPENDS)).valid == "unknown"
+
+
+def test_an_element_that_every_replica_had_must_stay() -> None:
+    rows = (0, "append", None, 1, True), (1, "read", "n2", [1]), (1, "read", "n3", [])
+    verdict = KeptByReplicas([]).check(recorded(*rows))
+    assert verdict.valid is False
+    assert verdict.evidence["violations"] == {LOST: 1}
+    assert KeptByReplicas([]).check(recorded(*rows[:2])).valid is True
+
+
+def test_the_strongest_level_of_isolation_is_measured() -> None:
+    def history(second: list) -> Recorded:
+        ops = History()
+        first = [["append", "x", 1], ["append", "y", 1]]
+        for process, steps in enumerate((first, second)):
+            for kind in ("invoke", "ok"):
+                ops.append(Op(len(ops), len(ops), kind, process, "txn", [7, steps]))
+        return Recorded(ops)
+
+    good = StrongestLevel().check(history([["r", "x", [1]], ["r", "y", [1]]]))
+    assert (good.valid, good.judged, good.why) == (
+        True,
+        False,
+        "the transactions satisfy strict-serializable",
+    )
+    half = StrongestLevel().check(history([["r", "x", [1]], ["r", "y", []]]))
+    assert (half.valid, half.judged, half.evidence["holds"]) == (False, False, ["read-committed"])
+    assert half.evidence["broken"] == ["monotonic-atomic-view"]
+    assert "G-single" in half.why

@@ -1,0 +1,44 @@
+"""Violations in words."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.findings import Surroundings, counted
+from harness.history import History, Op
+from harness.history.events import NodeRole, RolesSeen, operations
+from harness.history.recorded import Recorded
+
+
+@pytest.mark.parametrize(
+    ("count", "kind", "told"),
+    [
+        (2, "acknowledged writes are lost", "2 acknowledged writes are lost"),
+        (1, "acknowledged writes are lost", "1 acknowledged write is lost"),
+        (1, "replies contradict the others", (
+            "1 reply is inconsistent with the other recorded commands"
+        )),
+        (1, "reads were answered by a node that had been replaced",
+         "1 stale read was served by an old primary after a failover"),
+        (1, "took effect twice", "1 call took effect twice"),
+    ],
+)  # fmt: skip
+def test_a_single_violation_is_told_as_one(count: int, kind: str, told: str) -> None:
+    assert counted(count, kind) == told
+
+
+def test_only_a_node_that_was_replaced_is_told_beside_the_primary() -> None:
+    """The first answers of a new primary come before it is seen as one."""
+    second = 10**9
+    seen = [("n1", 0, "primary"), ("n2", 0, "replica"), ("n2", 5, "primary")]
+    roles = [NodeRole(since=at * second, node=node, role=role) for node, at, role in seen]
+    rows = [("invoke", 4900, "n2"), ("ok", 4950, "n2"), ("invoke", 7000, "n1"), ("ok", 7001, "n1")]
+    made = History(
+        Op(i, ms * 10**6, type, 0, "read", 1, node=node if type == "ok" else None)
+        for i, (type, ms, node) in enumerate(rows)
+    )
+    for op in operations(RolesSeen(changes=roles), None, len(made), 9 * second):
+        made.append(op)
+    recorded = Recorded(made)
+    told = Surroundings(recorded).rows([(pair, "read") for pair in recorded.pairs])
+    assert [row.outcome for row in told] == ["succeeded", "succeeded; the primary was n2"]

@@ -1,0 +1,370 @@
+"""What is claimed of an application's recorded commands."""
+
+from __future__ import annotations
+
+import random
+from itertools import accumulate
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from harness.checkers.verdict import Verdict, worst
+from harness.errors import UsageError
+from harness.history import events
+from harness.history.application_events import TrafficSeen
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.operations import by_database
+from harness.redis.workloads.application import Application
+from harness.topology import Shard
+from harness.workloads.base import WorkloadOptions
+from targets.engine.models.recorded import RecordedCommands
+from tests.support.exploration import amount
+from tests.support.served import Served
+
+MS = 1_000_000
+BEGAN_MS = 1_800_000_000_000
+
+
+def sent(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
+    """Return a history of commands, each with its reply, that were sent one after the other."""
+    history = History()
+    for i, (words, reply) in enumerate(commands):
+        times = [BEGAN_MS + i, BEGAN_MS + i + 1]
+        kind = "exec" if words[0] == "EXEC" else f
+        history.append(Op(2 * i, i * MS, "invoke", 1, kind, [0, [words, None, times[0], None]]))
+        history.append(Op(2 * i + 1, i * MS + MS // 2, "ok", 1, kind, [0, [words, reply, *times]]))
+    return Recorded(history)
+
+
+def application() -> Application:
+    return Application(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15"))
+
+
+INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]
+
+
+@pytest.mark.parametrize(
+    ("commands", "valid"),
+    [
+        ([(["SET", "a", "1"], "OK"), (["GET", "a"], "1")], True),
+        ([(["SET", "a", "1"], "OK"), (["GET", "a"], None)], False),
+        ([(["SET", "a", "1"], "OK"), (["GET", "a"], "2")], False),
+        ([(["WATCH", "1", "a"], "OK"), (INCREMENT, [1, "1"]), (["GET", "a"], "1")], True),
+        ([(["WATCH", "1", "a"], "OK"), (["SET", "a", "1"], "OK"), (INCREMENT, [2, "2"])], False),
+        ([(["WATCH", "1", "a"], "OK"), (["SET", "a", "1"], "OK"), (INCREMENT, None)], True),
+        ([(["SADD", "s", "a", "b"], 2), (["SPOP", "s"], "a"), (["SMEMBERS", "s"], ["b"])], True),
+        ([(["SADD", "s", "a", "b"], 2), (["SPOP", "s"], "a"), (["SMEMBERS", "s"], ["a"])], False),
+        ([(["XADD", "x", "*", "f", "v"], "5-1"), (["XLEN", "x"], 1)], True),
+    ],
+)  # fmt: skip
+def test_replies_are_judged_with_watches_and_choices_of_the_server(
+    commands: list[Any], valid: bool
+) -> None:
+    recorded = sent(*commands)
+    verdicts = [claim.check(recorded) for claim in application().claims().values()]
+    assert all(verdict.valid is not False for verdict in verdicts) is valid, verdicts
+
+
+def test_the_workload_sends_nothing() -> None:
+    with pytest.raises(UsageError, match="pass --application"):
+        application().generator()
+    op = Op(0, 0, "invoke", 1, "exec", [0, [INCREMENT, None, 0, None]])
+    assert list(application().keys_of(op)) == ["a"]
+
+
+def test_a_key_that_was_changed_in_an_unknown_way_is_judged_from_its_next_value_on() -> None:
+    model = RecordedCommands()
+    state = model.step(model.init(), "other", (("JSON.SET", "a", "$", "1"), ("a",), 0, 1), True)
+    for words, reply, right in [
+        (("GET", "a"), "7", True), (("GET", "a"), "7", True), (("GET", "a"), "8", False),
+    ]:  # fmt: skip
+        after = model.step(state, "read", (words, reply, 0, 1), True)
+        assert isinstance(after, tuple) is right
+        state = after
+
+
+# --- histories of several clients
+
+
+def judged(served: Served) -> dict[str, Verdict]:
+    recorded = served.recorded()
+    return {name: claim.check(recorded) for name, claim in application().claims().items()}
+
+
+CLIENTS = st.fixed_dictionaries(
+    {
+        "clients": st.integers(1, 6),
+        "keys": st.integers(1, 3),
+        "unheard": st.sampled_from([0.0, 0.03]),
+        "expiring": st.sampled_from([0.0, 0.4]),
+        "transactions": st.sampled_from([0.0, 0.2]),
+        "late": st.integers(1, 4),
+    }
+)
+
+
+@given(st.integers(0, 10**9), CLIENTS)
+@settings(max_examples=amount(20, 200), deadline=None)
+def test_a_right_server_is_never_accused(seed: int, options: dict[str, Any]) -> None:
+    served = Served(random.Random(seed), **options)
+    served.run(120)
+    assert all(verdict.valid is not False for verdict in judged(served).values())
+
+
+def wrong_reply(reply: Any) -> Any:
+    """Return another reply of the same kind."""
+    if isinstance(reply, int):
+        return reply + 1
+    if isinstance(reply, tuple):
+        return (*reply[:-1], "lie") if reply else ("lie",)
+    return "lie"
+
+
+@given(st.integers(0, 10**9))
+@settings(max_examples=amount(12, 100), deadline=None)
+def test_a_wrong_reply_is_found(seed: int) -> None:
+    """XADD chooses the id that it returns, and WATCH tells nothing: no reply of theirs is wrong."""
+    rng = random.Random(seed)
+    lied: list[Any] = []
+
+    def lie(words: list[Any], reply: Any) -> Any:
+        if lied or words[0] in ("WATCH", "EXEC", "XADD") or rng.random() > 0.02:
+            return reply
+        lied.append(words)
+        return wrong_reply(reply)
+
+    served = Served(rng, clients=3, lie=lie, transactions=0.0)
+    served.run(150)
+    valid = worst(verdict.valid for verdict in judged(served).values())
+    assert valid is not True or not lied
+
+
+def unique(rng: random.Random, number: int) -> list[Any]:
+    """Return a write that leaves a trace of its own."""
+    element = f"e{number}-{rng.randrange(10**6)}"
+    return rng.choice(
+        [["RPUSH", "l", element], ["SADD", "z", element], ["HSET", "h", element, "1"],
+         ["SET", element, "1"]]
+    )  # fmt: skip
+
+
+@given(st.integers(0, 10**9), st.integers(1, 12))
+@settings(max_examples=25, deadline=None)
+def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, count: int) -> None:
+    served = Served(random.Random(seed), clients=3, late=2)
+    saved = {}
+
+    def heard(executed: int) -> None:
+        if executed == 40:
+            saved[len(served.history)] = served.saved()
+
+    served.run(40 + count, unique, heard)
+    ((known, before),) = saved.items()
+    lost = [op.value[1][0] for op in served.history[known:] if op.type == "ok"]
+    served.go_back(before, "n2")
+    keys = sorted({op.value[1][0][1] for op in served.history})
+    reads = {"l": ["LRANGE", "l", "0", "-1"], "z": ["SMEMBERS", "z"], "h": ["HGETALL", "h"]}
+    served.run(len(keys), lambda rng, i: reads.get(keys[i], ["GET", keys[i]]))
+    recorded = served.recorded()
+    found = Analyzer(RecordedCommands.of("redis 7.0.15")).of(recorded).found
+    assert sorted(each.write.pair.value[1][0] for each in found.lost) == sorted(lost)
+    assert not found.wrong
+    verdict = application().claims()["kept-writes"].check(recorded)
+    assert verdict.valid is False
+    assert ", but its effect was missing at " in verdict.why
+    assert " was acknowledged by n1 at " in verdict.why
+    told = accumulate(verdict.evidence["lost_writes"])
+    assert sorted(recorded.by_index[i].value[1][0] for i in told) == sorted(lost)
+
+
+def test_interrupted_connections_and_commands_that_came_again_are_told() -> None:
+    push = [["RPUSH", "q", "order:1"], None, BEGAN_MS, None]
+    done = [*push[:1], 1, BEGAN_MS, BEGAN_MS + 1]
+    history = History(
+        [
+            Op(0, 0, "invoke", 1, "write", ["q", push]),
+            Op(1, 2000 * MS, "info", 1, "write", ["q", push]),
+            Op(2, 2100 * MS, "invoke", 2, "write", ["q", push]),
+            Op(3, 2900 * MS, "ok", 2, "write", ["q", done]),
+        ]
+    )
+    verdicts = {
+        name: claim.check(Recorded(history)) for name, claim in application().claims().items()
+    }
+    interrupted, again = verdicts["interrupted"], verdicts["sent-again"]
+    assert "lasted 0.800 s (connection 2," in interrupted.why
+    assert (
+        "1 connection ended after a failed or unanswered write, and other connections"
+        in interrupted.why
+    )
+    assert "connection 2 sent the same command at 2.100 s" in again.why
+    assert not interrupted.judged
+    assert not again.judged
+
+
+def test_a_connection_that_waits_while_others_are_answered_is_told() -> None:
+    ops = [Op(0, 0, "invoke", 1, "write", ["q", [["INCR", "a"], None, BEGAN_MS, None]])]
+    for i in range(1, 5):
+        value = ["q", [["INCR", "a"], i, BEGAN_MS, BEGAN_MS + 1]]
+        ops += [Op(0, i * 1000 * MS, "invoke", 2, "write", value)]
+        ops += [Op(0, i * 1000 * MS + 1, "ok", 2, "write", value)]
+    ops.append(Op(0, 9000 * MS, "info", 1, "write", ops[0].value))
+    for i, op in enumerate(ops):
+        op.index = i
+    verdict = application().claims()["interrupted"].check(Recorded(History(ops)))
+    assert (
+        verdict.why
+        == "1 connection hung while others received replies (connection 1 waited 9.000 s)"
+    )
+
+
+def test_replies_that_nobody_judges_are_named() -> None:
+    recorded = sent((["SET", "a", "1"], "OK"), (["GET", "a"], "1"))
+    seen = TrafficSeen(asked={"PING": 7, "SCAN": 3, "DBSIZE": 2})
+    for op in events.operations(seen, None, len(recorded.history), MS * 9):
+        recorded.history.append(op)
+    verdict = application().claims()["linearizable"].check(recorded)
+    assert verdict.valid is True
+    assert verdict.why.endswith("; replies to DBSIZE (2), SCAN (3) were not checked")
+
+
+def test_a_wrong_reply_is_no_loss_of_the_flush_before() -> None:
+    """Before it the keys of a server that ran already may have held anything."""
+    recorded = sent((["FLUSHALL"], "OK"), (["INCR", "a"], 1), (["INCR", "a"], 3))
+    for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
+        recorded.history.append(op)
+    claims = application().claims()
+    assert claims["kept-writes"].check(recorded).valid is not False
+    assert claims["linearizable"].check(recorded).valid is False
+
+
+def test_a_flush_that_did_not_happen_is_seen_at_once() -> None:
+    """No key names it, so the search through the last operations had left it out."""
+    verdicts = application().claims()
+    recorded = sent((["SET", "a", "1"], "OK"), (["FLUSHDB"], "OK"), (["GET", "a"], "1"))
+    assert worst(claim.check(recorded).valid for claim in verdicts.values()) is False
+
+
+def test_databases_have_keys_of_their_own() -> None:
+    """So a flush of one leaves the others alone, whatever their keys are called."""
+    said = [
+        ("a", ["SET", "a", "v"], "OK"),
+        ("1", ["SET", "1", "v"], "OK"),
+        ([1, "a"], ["SET", "a", "1"], "OK"),
+        ([1, "b"], ["SET", "b", "1"], "OK"),
+        ([1, "a"], ["FLUSHDB", "#1"], "OK"),
+        ([1, "b"], ["FLUSHDB", "#1"], "OK"),
+        ("a", ["GET", "a"], "v"),
+        ([1, "a"], ["GET", "a"], None),
+    ]
+    recorded = sent(*((words, reply) for _, words, reply in said))
+    for i, op in enumerate(recorded.history):
+        op.value[0] = said[i // 2][0]
+    found = by_database(recorded.pairs, RecordedCommands())
+    keys = {database: {k for op in its for k in op.keys} for database, its in found.items()}
+    assert keys == {"0": {b"a", b"1"}, "1": {b"a", b"b"}}
+    assert Analyzer(RecordedCommands()).of(recorded).found.count == 0
+
+
+@pytest.mark.parametrize("between", [["SET", "a", "2"], ["DEL", "a"], ["FLUSHDB"]])
+def test_a_loss_without_a_failover_is_only_of_the_last_value(between: list[str]) -> None:
+    reply = 1 if between[0] == "DEL" else "OK"
+    recorded = sent(
+        (["SET", "a", "1"], "OK"), (between, reply), (["SET", "a", "3"], "OK"), (["GET", "a"], None)
+    )  # fmt: skip
+    found = Analyzer(RecordedCommands()).of(recorded).found
+    assert [[*each.write.value[0]] for each in found.lost] == [["SET", "a", "3"]]
+
+
+def test_commands_of_a_queue_are_told_apart_by_their_replies() -> None:
+    """Fifty are under way at once, and are answered in any order: to try each order takes years."""
+    ops, rng = [], random.Random(1)
+    for begin in range(0, 400, 50):
+        order = rng.sample(range(50), 50)
+        for i in range(50):
+            value = [0, [["RPUSH", "q", str(begin + i)], None, BEGAN_MS, None]]
+            ops.append(("invoke", i, value))
+        for i in order:
+            reply = begin + order[::-1].index(i) + 1
+            value = [0, [["RPUSH", "q", str(begin + i)], reply, BEGAN_MS, BEGAN_MS + 1]]
+            ops.append(("ok", i, value))
+    history = History(
+        Op(n, n * MS, kind, process, "write", value) for n, (kind, process, value) in enumerate(ops)
+    )
+    analyzer = Analyzer(RecordedCommands()).of(Recorded(history))
+    assert (analyzer.found.count, analyzer.found.searched) == (0, 0)
+
+
+@pytest.mark.parametrize(("server", "valid"), [("redis 7.0.15", False), ("redis 7.4.0", True)])
+def test_fields_of_a_hash_that_was_there_before_may_expire(server: str, valid: bool) -> None:
+    read = ["HGETALL", "h"]
+    recorded = sent((read, ["a", "1", "b", "2"]), (read, ["a", "1"]), f="read")
+    for op in events.operations(TrafficSeen(), None, len(recorded.history), MS * 9):
+        recorded.history.append(op)
+    claims = Application(WorkloadOptions(nodes=("n1",), concurrency=1, server=server)).claims()
+    assert (claims["linearizable"].check(recorded).valid is not False) is valid
+
+
+@pytest.mark.parametrize(("seen", "empty", "valid"), [(2, True, True), (3, True, False),
+                                                      (3, False, True)])  # fmt: skip
+def test_no_more_replicas_acknowledge_a_write_than_there_are(
+    seen: int, empty: bool, valid: bool
+) -> None:
+    recorded = sent((["SET", "a", "1"], "OK"), (["WAIT", "3", "9"], seen), (["GET", "a"], "1"))
+    for op in recorded.history[1::2]:
+        op.node = "n1"
+    ops = events.operations(TrafficSeen(empty=empty), None, len(recorded.history), MS * 9)
+    shards = [Shard(nodes=["n1", "n2", "n3"], primary="n1")]
+    record: Any = SimpleNamespace(
+        asked=None, found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
+    )
+    told = Recorded(History([*recorded.history, *ops]), record=record)
+    assert (application().claims()["linearizable"].check(told).valid is not False) is valid
+
+
+@pytest.mark.parametrize(
+    ("words", "reply", "known"),
+    [(["SET", "k", "1", "NX", "PX", "60000"], "OK", True), (["SETNX", "k", "1"], 1, True),
+     (["SET", "k", "1", "NX"], None, False), (["SETNX", "k", "1"], 0, False),
+     (["SET", "k", "1", "XX"], "OK", False)],
+)  # fmt: skip
+def test_a_lock_that_was_taken_tells_its_value(words: list[str], reply: Any, known: bool) -> None:
+    """Before, the key may have held anything."""
+    recorded = sent((["JSON.SET", "k", "$", "1"], ["k"]), (words, reply), (["GET", "k"], "2"))
+    for op in recorded.history[:2]:
+        op.f = "other"
+    verdicts = [claim.check(recorded).valid for claim in application().claims().values()]
+    assert (worst(verdicts) is False) is known
+
+
+def counted(rng: random.Random, number: int) -> list[Any]:
+    """Return a write to one of a few keys, or a count of them all."""
+    key = f"k{rng.randrange(6)}"
+    return rng.choice([["SET", key, "1"], ["DEL", key], ["GET", key], ["RPUSH", "l", "1"],
+                       ["LPOP", "l"], ["DBSIZE"]])  # fmt: skip
+
+
+@given(st.integers(0, 10**9), st.integers(1, 5), st.sampled_from([0.0, 0.02]))
+@settings(max_examples=40, deadline=None)
+def test_a_right_count_of_keys_is_never_accused(seed: int, clients: int, unheard: float) -> None:
+    served = Served(random.Random(seed), clients=clients, unheard=unheard)
+    served.run(150, counted)
+    assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
+
+
+def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
+    served = Served(random.Random(1), clients=5)
+    served.run(200, counted)
+    served.now_ms += 10
+    served.go_back(served.state, "n1")
+    served._free = {1: served.now_ms}
+    served.run(7, lambda rng, i: ["GET", f"k{i}"] if i < 6 else ["LLEN", "l"])
+    served.lie = lambda words, reply: reply + 1
+    served.run(1, lambda rng, i: ["DBSIZE"])
+    found = Analyzer(RecordedCommands()).of(served.recorded()).found
+    assert [op.value[0] for op in found.wrong] == [("DBSIZE",)]

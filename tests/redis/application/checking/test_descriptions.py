@@ -1,0 +1,146 @@
+"""A violation is described by its meaning for the application, not by the bytes on the wire."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from harness.history import events
+from harness.history.application_events import TrafficSeen
+from harness.history.script_events import ScriptCall, encoded_call
+from harness.redis.application.checking.effects import effective
+from harness.redis.application.checking.formatting import command_text, reply_text
+from harness.redis.application.checking.operations import by_database
+from targets.engine.models.recorded import RecordedCommands
+from tests.redis.application.checking.test_checks import MS, application, sent
+from tests.redis.application.checking.test_write_coverage import (
+    FAILOVER,
+    NO_FAILOVER,
+    Sent,
+    checked,
+)
+
+SHA = "628bd136a573a06b346879695681af12ccef300f"
+PICKLE = "!\x80\x05\x95… (254 bytes, sha256 2a365061c5a2a365)"
+
+
+def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
+    cases = [  # the keys, a write that is replicated, a write that is lost, and the final read
+        ("page:", 5, "", "SET {} new EX 60", "GET {}", None),
+        ("session:", 4, "SET {} old EX 86400", "SET {} new EX 86400", "GET {}", "old"),
+        ("cart:", 2, "SET {} old", "DEL {}", "GET {}", "old"),
+        ("lease:", 1, "SET {} old EX 1000", "EXPIRE {} 5000", "TTL {}", 980),
+    ]
+    commands: list[Sent] = []
+    for prefix, count, kept, lost, read, reply in cases:
+        for key in (f"{prefix}{i}" for i in range(count)):
+            ms = len(commands)
+            commands += [(ms, kept.format(key), "OK")] if kept else []
+            commands += [(9500 + ms, lost.format(key), "OK" if lost.startswith("SET") else 1)]
+            commands += [(20_000 + ms, read.format(key), reply)]
+    verdict = checked(commands, FAILOVER)["kept-writes"]
+    assert verdict.why.startswith(
+        "12 acknowledged writes are lost: 2 deleted cart:* keys came back, 4 session:* keys "
+        "reverted, and 6 other keys lost writes; for example, DEL cart:0 was acknowledged by n1"
+    )
+    (term,) = verdict.evidence["terms"]
+    assert [(each["name"], each["effect"], each["ttl_s"]) for each in term["alike"]] == [
+        ("cart:*", "came-back", None), ("session:*", "reverted", 86400),
+        ("lease:*", "ttl-reverted", 5000), ("page:*", "missing", 60),
+    ]  # fmt: skip
+
+
+STREAM = ["XADD k 1-1 f a", "XADD k 2-1 f b", "XGROUP CREATE k g 0"]
+DELIVER = "XREADGROUP GROUP g c COUNT 1 STREAMS k >"
+
+
+@pytest.mark.parametrize(
+    ("kept", "lost", "effect"),
+    [
+        ([*STREAM, DELIVER], ["XACK k g 1-1"], "pending-again"),
+        (STREAM, [DELIVER], "group-reverted"),
+        (STREAM, [DELIVER, "XACK k g 1-1"], "group-reverted"),
+        ([*STREAM, DELIVER], ["XCLAIM k g d 0 1-1"], "group-reverted"),
+        (STREAM, ["XGROUP DESTROY k g"], "group-reverted"),
+        ([*STREAM, DELIVER], ["XACK k g 1-1", "XADD k 3-1 f c"], "reverted"),
+        (["HSET k pending 1 group 1"], ["HDEL k pending"], "reverted"),
+        (["HSET k f 1"], ["HEXPIRE k 100 FIELDS 1 f"], "ttl-reverted"),
+    ],
+)
+def test_the_effect_names_what_differs(kept: list[str], lost: list[str], effect: str) -> None:
+    model = RecordedCommands.of("Redis 8.2.0")
+    keyspace = model.keyspace()
+    pairs = sent(*((command.split(), None) for command in [*kept, *lost])).pairs
+    (operations,) = by_database(pairs, model).values()
+    for op in operations[: len(kept)]:
+        keyspace.execute(op.f, op.value, False)
+    found = effective(
+        model, keyspace, lambda op: keyspace.execute(op.f, op.value, False), operations[len(kept) :]
+    )
+    assert {losses[b"k"].effect_at(0) for _, losses in found} == {effect}
+
+
+@pytest.mark.parametrize("failover", [FAILOVER, NO_FAILOVER])
+def test_a_lost_flush_names_every_key_that_shows_it(failover: Any) -> None:
+    commands: list[Sent] = [(1, "SET a 1", "OK"), (2, "SET b 1", "OK"), (9500, "FLUSHDB", "OK")]
+    commands += [(20_000, "GET a", "1"), (20_001, "GET b", "1")]
+    evidence = checked(commands, failover)["kept-writes"].evidence
+    assert evidence["lost_commands"] == [{"command": "FLUSHDB", "writes": 1, "keys": ["a", "b"]}]
+    assert [finding["keys"] for finding in evidence["findings"]] == [["a", "b"]]
+
+
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        (["SET", "page", PICKLE, "EX", "3"], "SET page <254 bytes> EX 3"),
+        (["FLUSHALL", "#3"], "FLUSHALL"),
+        (["SWAPDB", "#3", "0", "1"], "SWAPDB 0 1"),
+        (["SET", "page", ["\x80\x05"]], "SET page <2 bytes>"),
+        (["SET", "page", "<html>… (254 bytes, sha256 2a365061c5a2a365)"], "SET page <html>…"),
+        (["EVALSHA", f"{SHA}#7", "1", "limit", "60"], "a script on limit"),
+        (["EVALSHA", SHA, "0", "60"], "a script"),
+        (["FCALL", "order#7", "1", "orders"], "FCALL order on orders"),
+        (["EXEC", [], [["INCR", "a"], ["EVALSHA", SHA, "0"]]], "MULTI INCR a; a script EXEC"),
+    ],
+)
+def test_a_command_shows_no_binary_value_or_digest(words: Any, text: str) -> None:
+    assert command_text(words) == text
+
+
+def test_a_reply_shows_no_binary_value_or_digest() -> None:
+    assert reply_text(["a", PICKLE, None, [1]]) == "[a, <254 bytes>, nil, [1]]"
+    assert reply_text([["error", "WRONGTYPE"]]) == "the error WRONGTYPE"
+
+
+def test_a_script_is_named_by_the_writes_in_its_trace() -> None:
+    trace = [["GET", "limit"], ["incr", "limit"], ["EXPIRE", "limit", "60"]]
+    recorded = sent((["EVALSHA", f"{SHA}#1", "1", "limit"], 1), (["GET", "limit"], None))
+    for op in recorded.history[:2]:
+        op.f = "script"
+    seen = TrafficSeen(empty=True, scripts={"#1": encoded_call(ScriptCall(trace=trace))})
+    recorded.history.extend(events.operations(seen, None, len(recorded.history), 9 * MS))
+    why = application().claims()["kept-writes"].check(recorded).why
+    assert "; a script (INCR limit; EXPIRE limit) was acknowledged" in why
+
+
+INCREMENTS = ["EXEC", ["1"], [["INCR", "a"], ["INCR", "b"]]]
+
+
+@pytest.mark.parametrize(
+    ("commands", "text"),
+    [
+        ([(["SET", "a", "1"], "OK"), (["GET", "a"], "2")],
+         "expected 1, because the last write was SET a 1 at 0.001 s"),
+        ([(["GET", "a"], "2")], "expected nil, because no recorded command had written the key"),
+        ([(["WATCH", "1", "a"], "OK"), (INCREMENTS, [1, 7])], "expected 1 from INCR b, because"),
+        ([(["WATCH", "1", "a"], "OK"), (["SET", "a", "1"], "OK"), (INCREMENTS, [2, 1])],
+         "expected nil (a watched key had changed), because the last write was SET a 1"),
+        ([(["KEYS", "*"], ["a"])], "expected a reply without a, because no recorded command"),
+    ],
+)  # fmt: skip
+def test_a_contradiction_shows_the_expected_reply_and_why(commands: Any, text: str) -> None:
+    recorded = sent(*commands)
+    for op in recorded.history:
+        op.f = "read" if op.value[1][0][0] in ("GET", "KEYS") else op.f
+    assert text in application().claims()["linearizable"].check(recorded).why

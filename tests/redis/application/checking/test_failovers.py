@@ -1,0 +1,301 @@
+"""What failovers have lost is found by one moment for all keys, whoever was the primary when."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from harness.history import events
+from harness.history.events import FaultBegan, Primaries
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.failovers import Failovers, terms_of
+from harness.redis.application.checking.operations import by_database
+from targets.engine.models.recorded import RecordedCommands
+from targets.engine.state import State
+from tests.redis.application.checking.test_checks import sent, unique
+from tests.support.exploration import amount
+from tests.support.served import Served
+
+MS = 10**6
+
+
+def push_or_pop(rng: random.Random, number: int) -> list[Any]:
+    """Return a command whose reply tells much of what was there before."""
+    return rng.choice([["LPUSH", "q", f"job{number}-{rng.random()}"], ["RPOP", "q"], ["INCR", "n"]])
+
+
+def failed_over(served: Served, draw: Any, lost: int) -> list[Any]:
+    """Have a server execute commands of which the next primary lacks the last ones; return these as
+    (time, words)."""
+    saved = {}
+
+    def heard(executed: int) -> None:
+        if executed == 40:
+            saved[len(served.history)] = served.saved()
+
+    served.run(40 + lost, draw, heard)
+    ((known, before),) = saved.items()
+    done = [op for op in served.history[known:] if op.type == "ok" and op.value[1][1] is not None]
+    served.go_back(before, "n2" if served.node == "n1" else "n1")
+    return [(op.time, op.value[1][0]) for op in done]
+
+
+def with_primaries(served: Served, changes: list[tuple[int, str, str | None]]) -> Recorded:
+    recorded = served.recorded()
+    last = recorded.history[-1]
+    for op in events.operations(Primaries(changes=changes), None, last.index + 1, last.time + 1):
+        recorded.history.append(op)
+    return Recorded(recorded.history)
+
+
+@given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
+@example(10839072, [7])  # a short search has moved the queue's operations behind later ones
+@example(7, [2, 6, 10])  # a retained write is replayed after a lost write to another key
+@example(239, [3])  # only the new primary shows the order of two pushes
+@example(40, [9, 8, 0, 3])  # the first lost pop is replayed before a retained pop
+@settings(max_examples=amount(12, 100), deadline=None)
+def test_several_failovers_lose_what_is_named_and_nothing_else(
+    seed: int, counts: list[int]
+) -> None:
+    """The same two nodes take turns, and a queue binds what they did."""
+    served = Served(random.Random(seed), clients=3, late=2)
+    changes: list[tuple[int, str, str | None]] = [(0, "s1", "n1")]
+    lost = []
+    for count in counts:
+        lost += failed_over(served, push_or_pop, count)
+        changes.append((served.now_ms * MS, "s1", served.node))
+        served.now_ms += 3000
+        served.go_back(served.state, served.node)
+    reads = [["LRANGE", "q", "0", "-1"], ["GET", "n"]]
+    served.run(2, lambda rng, i: reads[i])
+    found = Analyzer(RecordedCommands()).of(with_primaries(served, changes)).found
+    named = [(each.write.pair.done.time, list(each.write.pair.value[1][0])) for each in found.lost]
+    assert not found.wrong
+    assert not found.undecided
+    assert all(each in lost for each in named)
+
+
+def test_thousands_of_lost_keys_take_no_search_each() -> None:
+    served = Served(random.Random(1), clients=3, late=2)
+    lost = failed_over(served, unique, 2000)
+    keys = sorted({op.value[1][0][1] for op in served.history} - {"l", "z", "h"})
+    served.run(len(keys), lambda rng, i: ["GET", keys[i]])
+    found = Analyzer(RecordedCommands()).of(served.recorded()).found
+    assert len(found.lost) == sum(words[0] == "SET" for _, words in lost)
+    assert found.searched < 1000
+
+
+def test_a_node_that_returns_has_a_new_term_after_its_silence() -> None:
+    """It is seen as the primary only some time after its first answers."""
+    served = Served(random.Random(1), clients=1)
+    served.run(3)
+    served.go_back(served.state, "n2")
+    served.run(3)
+    served.now_ms = 5000
+    served.go_back(served.state, "n1")
+    served.run(3)
+    served.now_ms = 60_000  # a longer silence later is none before its term
+    served.go_back(served.state, "n1")
+    served.run(1)
+    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
+    changes = [(0, "s1", "n1"), (40 * MS, "s1", "n2"), (5010 * MS, "s1", "n1")]
+    (terms,) = terms_of(operations, changes)
+    assert [len(term.operations) for term in terms] == [3, 3, 4]
+    assert [term.until for term in terms[:2]] == [40 * MS, 5010 * MS]
+
+
+@pytest.mark.parametrize(("read", "beside", "valid"), [("1", False, False), ("2", False, True),
+                                                       ("1", True, True)])  # fmt: skip
+def test_a_node_that_was_replaced_answers_with_old_values(
+    read: str, beside: bool, valid: bool
+) -> None:
+    """But where a write was under way, an old value may be right."""
+    said = [
+        ("n1", 0, 1, "write", ["SET", "k", "1"], "OK"),
+        ("n2", 10, 25 if beside else 11, "write", ["SET", "k", "2"], "OK"),
+        ("n1", 20, 21, "read", ["GET", "k"], read),
+        ("n2", 30, 31, "read", ["GET", "k"], "2"),
+    ]
+    ops = []
+    for process, (node, called, returned, f, words, reply) in enumerate(said):
+        ops.append(Op(0, called * MS, "invoke", process, f, ["k", [words, None, called, None]]))
+        done = ["k", [words, reply, called, returned]]
+        ops.append(Op(0, returned * MS, "ok", process, f, done, node=node))
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    found = Analyzer(RecordedCommands()).of(Recorded(History(ops))).found
+    assert (found.count == 0) is valid
+    assert len(found.stale) == (not valid)
+
+
+@pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
+def test_a_primary_that_is_back_without_its_data_has_lost_all(primaries: list[str]) -> None:
+    """Also what the one before had left to it."""
+    served = Served(random.Random(1), clients=2, late=2)
+    changes: list[tuple[int, str, str | None]] = []
+    for node in primaries:
+        served.now_ms += 3000
+        changes.append((served.now_ms * MS, "s1", node))
+        served.go_back(served.state, node)
+        served.run(150, unique)
+    written = [op for op in served.history if op.type == "ok"]
+    served.now_ms += 3000
+    changes.append((served.now_ms * MS, "s1", "n1"))
+    served.go_back(State(sharded=True), "n1")
+    served.run(
+        3, lambda rng, i: [["SET", "new", "1"], ["LRANGE", "l", "0", "-1"], ["GET", "e1"]][i]
+    )
+    keys = sorted({op.value[1][0][1] for op in written if op.value[1][0][0] == "SET"})
+    served.run(len(keys), lambda rng, i: ["GET", keys[i]])
+    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
+    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    shown = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
+    assert len(explained.lost) == len(shown)
+    assert not explained.unexplained
+
+
+def test_an_unanswered_write_of_a_former_primary_may_be_seen_late() -> None:
+    said = [
+        ("n1", 0, 1, ["SET", "k", "0"], "OK"),
+        ("n1", 2, None, ["SET", "k", "a"], None),
+        ("n2", 10, 11, ["SET", "other", "b"], "OK"),
+        ("n2", 12, 13, ["GET", "k"], "a"),
+    ]
+    ops = []
+    for process, (node, called, returned, words, reply) in enumerate(said):
+        f = "read" if words[0] == "GET" else "write"
+        asked = ["k", [words, None, called, None]]
+        ops.append(Op(0, called * MS, "invoke", process, f, asked))
+        if returned is None:
+            ops.append(Op(0, 5 * MS, "info", process, f, asked, node=node))
+        else:
+            done = ["k", [words, reply, called, returned]]
+            ops.append(Op(0, returned * MS, "ok", process, f, done, node=node))
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    (operations,) = by_database(Recorded(History(ops)).pairs, RecordedCommands()).values()
+    changes = [(0, "s1", "n1"), (9 * MS, "s1", "n2")]
+    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    assert not explained.unexplained
+    assert not explained.lost
+
+
+def test_the_latest_moment_that_explains_all_keys_is_found() -> None:
+    """Any moment explains a key that was new; that of the fault is tried first, and too early."""
+    history = History()
+    for ms, node, words, reply in [
+        (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
+        (1200, "n1", ["INCR", "a"], 3), (1300, "n1", ["INCR", "a"], 4),
+        (1400, "n1", ["INCR", "b"], 1), (2100, "n2", ["INCR", "b"], 1),
+        (2200, "n2", ["GET", "a"], "3"),
+    ]:  # fmt: skip
+        if not node:
+            began = FaultBegan(fault="kill")
+            history += events.operations(began, None, len(history), ms * MS)
+            continue
+        f, key = "read" if words[0] == "GET" else "write", words[1]
+        asked, answered = [words, None, ms, None], [words, reply, ms, ms + 1]
+        history.append(Op(len(history), ms * MS, "invoke", 1, f, [key, asked]))
+        history.append(Op(len(history), (ms + 1) * MS, "ok", 1, f, [key, answered], node=node))
+    changes = Primaries(changes=[(0, "s1", "n1"), (2000 * MS, "s1", "n2")])
+    history += events.operations(changes, None, len(history), 3000 * MS)
+    found = Analyzer(RecordedCommands()).of(Recorded(history)).found
+    assert sorted((each.write.value[0], each.write.value[1]) for each in found.lost) == [
+        (("INCR", "a"), 4), (("INCR", "b"), 1)
+    ]  # fmt: skip
+    assert not found.wrong
+
+
+def test_a_later_silence_begins_no_term() -> None:
+    served = Served(random.Random(1), clients=1)
+    for now_ms, node in ((0, "n1"), (3000, "n2"), (4500, "n1"), (9000, "n1")):
+        served.now_ms = max(served.now_ms, now_ms)
+        served.go_back(served.state, node)
+        served.run(3)
+    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
+    changes = [(0, "s1", "n1"), (3000 * MS, "s1", "n2"), (4200 * MS, "s1", "n1")]
+    ((first, second, third),) = terms_of(operations, changes)
+    assert [len(term.operations) for term in (first, second, third)] == [3, 3, 6]
+
+
+def test_what_two_primaries_did_to_a_key_is_lost_with_a_third_that_began_empty() -> None:
+    """No single moment explains that: the second one had what the first one did."""
+    served = Served(random.Random(1), clients=1, late=2)
+    changes: list[tuple[int, str, str | None]] = []
+    for node in ("n1", "n2"):
+        served.now_ms += 3000
+        changes.append((served.now_ms * MS, "s1", node))
+        served.go_back(served.state, node)
+        served.run(3, lambda rng, i: ["INCR", "a"])
+    served.now_ms += 3000
+    changes.append((served.now_ms * MS, "s1", "n2"))
+    served.go_back(State(sharded=True), "n2")
+    served.run(1, lambda rng, i: ["GET", "a"])
+    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
+    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    assert len(explained.lost) == 6
+    assert not explained.unexplained
+
+
+def lost_by(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
+    """Return the words of the writes that are lost. Each primary begins with a state, or goes on
+    with that of the one before, and executes some commands."""
+    served = Served(random.Random(1), clients=1, late=2)
+    changes: list[tuple[int, str, str | None]] = []
+    for number, (state, commands) in enumerate(terms):
+        served.now_ms += 3000
+        changes.append((served.now_ms * MS, "s1", f"n{number}"))
+        served.go_back(served.state if state is None else state, f"n{number}")
+        served.run(len(commands), lambda rng, i, its=commands: its[i])
+    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
+    explained = Failovers(RecordedCommands(), changes, ()).explain(operations, ())
+    assert not explained.unexplained
+    return sorted([*each.write.value[0]] for each in explained.lost)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ([["SET", "a", "1"], ["DEL", "a"]], []),
+        ([["SET", "a", "1"], ["SET", "b", "1"]], [["FLUSHDB"]]),
+        ([["SET", "a", "1"], ["FLUSHDB"], ["SET", "c", "2"]], []),
+        ([["RPUSH", "a", "1", "2"], ["RPOP", "a"], ["RPOP", "a"]], []),
+        ([["SET", "b", "1"]], []),
+    ],
+)
+def test_what_the_application_had_replaced_itself_is_not_lost(
+    before: list[list[str]], after: list[list[str]]
+) -> None:
+    """Neither before the data was lost, nor before anybody saw that."""
+    kept, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
+    other = Served(random.Random(1), clients=1)
+    other.run(1, lambda rng, i: kept)
+    shown = [["GET", "c"], ["GET", "b"], *after, ["EXISTS", "a"]]
+    assert lost_by((None, [kept, lost[1], *before, lost[0]]), (other.state, shown)) == lost
+
+
+def test_a_write_that_changed_something_after_all_is_lost() -> None:
+    """It seemed to be kept, until a later primary showed what was there before it. What was
+    trimmed is not there again."""
+    push, trim, read = ["RPUSH", "q", "a", "b"], ["LTRIM", "q", "0", "0"], ["LRANGE", "q", "0", "9"]
+    other = Served(random.Random(1), clients=1)
+    other.run(1, lambda rng, i: push)
+    lost = lost_by(
+        (None, [push, ["DEL", "q"]]), (other.state, [trim]), (None, [read]),
+        (State(sharded=True), [read]),
+    )  # fmt: skip
+    assert lost == [["DEL", "q"], push]
+
+
+def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
+    monkeypatch.delattr(Failovers, "explain")
+    recorded = sent((["INCR", "a"], 1), (["INCR", "a"], 3))
+    assert len(Analyzer(RecordedCommands()).of(recorded).found.wrong) == 1

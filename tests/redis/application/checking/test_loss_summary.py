@@ -1,0 +1,135 @@
+"""Lost writes of an application, told by the term of a primary and the look of their keys."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.history.events import (
+    FaultBegan,
+    FaultEnded,
+    NodeRole,
+    Primaries,
+    RolesSeen,
+    operations,
+)
+from harness.history.operations import History, Op, Pair
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.effects import Lost
+from harness.redis.application.checking.loss_summary import MAX_KEYS, alike, terms
+from harness.redis.application.checking.operations import Done, by_database
+from targets.engine.models.recorded import RecordedCommands
+
+S = 1_000_000_000
+
+
+@pytest.mark.parametrize(
+    ("key", "name"),
+    [
+        ("order:17", "order:*"), ("order:17:items", "order:*:items"), ("stock", "stock"),
+        ("session:0b9c1e2a-77d1-4c1b-9f00-1a2b3c4d5e6f", "session:*"), ("{u7}.cart", "{*}.cart"),
+        ("rq:job:9f-x", "rq:job:*-x"), ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
+    ],
+)  # fmt: skip
+def test_names_of_keys_are_alike_but_for_what_has_digits(key: str, name: str) -> None:
+    assert alike(key) == name
+
+
+def write(at_s: float, node: str, key: str, value: str = "paid") -> Pair:
+    words = [0, [["SET", key, value], "OK", 0, 1]]
+    index, at = int(at_s * 1000), int(at_s * S)
+    done = Op(index, at + 1, "ok", 1, "write", words, node=node)
+    return Pair(Op(index, at, "invoke", 1, "write", words), done)
+
+
+def recorded(roles: list[tuple[float, str, str | None]], *events: tuple[float, object]) -> Recorded:
+    changes = [
+        NodeRole(since=int(at * S), node=node, role=role, history=f"{node}{at}")
+        for at, node, role in roles
+    ]
+    history = History()
+    for at, what in [*events, (99.0, RolesSeen(changes=changes))]:
+        for op in operations(what, None, len(history), int(at * S)):  # type: ignore[arg-type]
+            history.append(op)
+    return Recorded(history)
+
+
+def lost(*pairs: tuple[Pair, Pair]) -> list[Lost]:
+    def done(pair: Pair) -> Done:
+        return by_database([pair], RecordedCommands())["0"][0]
+
+    return [Lost(done(write), done(shown)) for write, shown in pairs]
+
+
+def test_what_a_primary_lost_is_told_with_its_successor_and_the_fault() -> None:
+    run = recorded(
+        [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary"),
+         (6.8, "n1", "replica"), (8, "n1", "primary"),
+         (12, "n2", None), (13, "n2", "primary")],
+        (2, FaultBegan(fault="partition", number=0, did={"kind": "primary"})),
+        (6, FaultEnded(fault="partition", number=0, effective=True)),
+        (7, FaultBegan(fault="kill", number=1, did={"node": "n2"})),
+    )  # fmt: skip
+    last = write(30, "n1", "x")
+    found = terms(
+        run,
+        lost(
+            (write(5, "n1", "order:2"), last), (write(3, "n1", "order:1"), last),
+            (write(3.5, "n1", "stock"), last), (write(3.6, "n1", "stock"), last),
+            (write(6.5, "n2", "order:3"), last),
+        ),
+    )  # fmt: skip
+    assert [str(each) for each in found] == [
+        "2 order:* keys lost writes, the key stock lost a write: 4 writes acknowledged by n1 from "
+        "3.000 s to 5.000 s, during partition; n2 was promoted at 4.000 s",
+        "the key order:3 lost a write: 1 write acknowledged by n2 at 6.500 s, during kill; "
+        "n1 was promoted at 8.000 s",
+    ]
+    assert [(kind.keys, kind.writes, kind.first) for kind in found[0].alike] == [
+        (["order:1", "order:2"], 2, "SET order:1 paid"), (["stock"], 2, "SET stock paid")
+    ]  # fmt: skip
+
+
+def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:
+    run = recorded(
+        [(0, "n1", "primary"), (0, "n2", "replica"), (4, "n2", "primary")],
+        (2, FaultBegan(fault="partition", number=0)),
+        (6, FaultEnded(fault="partition", number=0, effective=True)),
+        (7, FaultBegan(fault="pause", number=1)),
+    )
+    (term,) = terms(run, lost((write(8, "n1", "a"), write(20, "n2", "a"))))
+    assert str(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
+
+
+def test_a_primary_that_came_back_without_its_data_is_its_own_successor() -> None:
+    run = recorded(
+        [(0, "n1", "primary"), (4, "n1", None), (5, "n1", "primary"), (9, "n2", "primary")]
+    )
+    (term,) = terms(run, lost((write(3, "n1", "a"), write(20, "n2", "a"))))
+    assert str(term).endswith("; n1 was primary again at 5.000 s")
+    (term,) = terms(run, lost((write(3, "n1", "a"), write(4.9, "n1", "a"))))
+    assert term.next == ("n1", 5)  # it had answered before it was asked for its role
+    (term,) = terms(run, lost((write(3, "n1", "a"), write(3.9, "n1", "a"))))
+    assert term.next is None  # the loss was seen before
+
+
+def test_a_primary_that_did_not_say_so_is_known_from_where_clients_were_sent() -> None:
+    """It was not asked, or had not noticed that it was replaced meanwhile."""
+    routed: list[tuple[int, str, str | None]] = [
+        (0, "s1", "n1"), (5 * S, "s1", "n2"), (6 * S, "s1", None), (7 * S, "s1", "n3"),
+        (9 * S, "s1", "n1"), (10 * S, "s1", None), (11 * S, "s1", "n1"),
+    ]  # fmt: skip
+    run = recorded([(0, "n1", "primary"), (6.5, "n3", "primary")], (99, Primaries(changes=routed)))
+    nexts = [
+        term.next
+        for at, node in ((3, "n1"), (5.5, "n2"), (8, "n3"), (9.5, "n1"))
+        for term in terms(run, lost((write(at, node, "a"), write(20, "n1", "a"))))
+    ]
+    assert nexts == [("n2", 5), ("n3", 6.5), ("n1", 9), None]
+
+
+def test_many_keys_are_counted_and_some_are_told() -> None:
+    shown = write(90, "n1", "x")
+    many = [(write(1 + i / 1000, "n1", f"order:{i}"), shown) for i in range(MAX_KEYS + 5)]
+    (term,) = terms(recorded([(0, "n1", "primary")]), lost(*many))
+    (kind,) = term.alike
+    assert (kind.count, len(kind.keys), kind.keys[0]) == (MAX_KEYS + 5, MAX_KEYS, "order:0")

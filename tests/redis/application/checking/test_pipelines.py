@@ -1,0 +1,120 @@
+"""Commands that a connection sends without waiting for answers are executed in their order."""
+
+from __future__ import annotations
+
+import random
+from itertools import count
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from harness.checkers.linearizability.outcome import Budget
+from harness.checkers.verdict import worst
+from harness.history.columns import OPEN
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.operations import by_database
+from harness.redis.application.checking.pipelines import decide
+from harness.redis.application.checking.replay import Replay
+from targets.engine.models.recorded import RecordedCommands
+from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application, judged
+from tests.support.served import Served, Words
+
+LANE = 1_000_000  # a connection has a process for each command that it has under way
+Sent = tuple[int, int, int, Words, Any]  # connection, when called and answered, words, reply
+
+
+def history(*commands: Sent) -> Recorded:
+    found = []
+    for i, (connection, called, returned, words, reply) in enumerate(commands):
+        process, f = connection + LANE * i, "read" if words[0] == "GET" else "write"
+        times = [BEGAN_MS + called, BEGAN_MS + returned]
+        asked, done = [words, None, times[0], None], [words, reply, *times]
+        found.append(Op(0, called * MS, "invoke", process, f, [words[1], asked]))
+        found.append(Op(0, returned * MS, "ok", process, f, [words[1], done], node="n1"))
+    history = History()
+    for i, op in enumerate(sorted(found, key=lambda op: op.time)):
+        op.index = i
+        history.append(op)
+    return Recorded(history)
+
+
+def valid(recorded: Recorded) -> Any:
+    return worst(claim.check(recorded).valid for claim in application().claims().values())
+
+
+@pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
+def test_the_last_write_of_a_pipeline_stays(second: int, right: bool) -> None:
+    """If another connection sent the second one, any order would do."""
+    recorded = history(
+        (1, 0, 5, ["SET", "a", "1"], "OK"),
+        (second, 1, 6, ["SET", "a", "2"], "OK"),
+        (3, 8, 9, ["GET", "a"], "1"),
+    )
+    assert (valid(recorded) is not False) is right
+
+
+@pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
+def test_who_sees_a_write_of_a_pipeline_sees_what_was_sent_before(second: int, right: bool) -> None:
+    recorded = history(
+        (1, 0, 9, ["SET", "a", "1"], "OK"),
+        (second, 1, 10, ["SET", "b", "2"], "OK"),
+        (3, 2, 3, ["GET", "b"], "2"),
+        (3, 4, 5, ["GET", "a"], None),
+        (3, 12, 13, ["GET", "a"], "1"),
+    )
+    assert (valid(recorded) is not False) is right
+
+
+@given(st.integers(0, 10**9), st.integers(2, 6), st.sampled_from([0.0, 0.2]))
+@settings(max_examples=15, deadline=None)
+def test_a_right_server_is_never_accused_for_a_pipeline(
+    seed: int, ahead: int, transactions: float
+) -> None:
+    served = Served(random.Random(seed), clients=3, ahead=ahead, transactions=transactions)
+    served.run(100)
+    assert all(verdict.valid is not False for verdict in judged(served).values())
+
+
+def test_answers_in_another_order_than_the_requests_need_no_search() -> None:
+    """Redis executes what came together, and then answers the last connection first."""
+    rng, data, commands = random.Random(1), dict[str, int](), list[Sent]()
+    for begin in range(0, 3000, 100):
+        for connection in range(5):
+            for i in range(6):
+                words = [rng.choice(["GET", "INCR"]), f"k{rng.randrange(3)}"]
+                data[words[1]] = data.get(words[1], 0) + (words[0] == "INCR")
+                reply = data[words[1]] if words[0] == "INCR" else str(data[words[1]] or "") or None
+                called = begin + 6 * connection + i
+                answered = begin + 40 + 6 * (5 - connection) + i
+                commands.append((connection, called, answered, words, reply))
+    model = RecordedCommands()
+    replay = Replay(model, model.keyspace(), searches=False)
+    (operations,) = by_database(history(*commands).pairs, model).values()
+    replay.run(operations)
+    assert not replay.unexplained
+
+
+def test_a_search_ends_though_each_state_stands_for_thousands(monkeypatch) -> None:
+    """A write without an answer may have come after its key had expired."""
+    keys = [f"k{n}" for n in range(14)]
+    sent = [(1, 2 * n, 2 * n + 1, ["SET", k, "5", "EX", "600"], "OK") for n, k in enumerate(keys)]
+    sent += [(2 + n, 50 + n, 70 + n, ["INCR", key], None) for n, key in enumerate(keys)]
+    sent += [(1, 100 + n, 200 + n, ["GET", key], "6") for n, key in enumerate(keys)]
+    recorded = history(*sent, (1, 150, 250, ["GET", "other"], "never written"))
+    for op in recorded.history:
+        if op.type == "ok" and op.value[1][0][0] == "INCR":
+            op.type, op.value[1][3] = "info", None
+    model, steps = RecordedCommands(), count()
+    executed = model._executed
+
+    def counted(*given):
+        assert next(steps) < 20_000
+        return executed(*given)
+
+    monkeypatch.setattr(model, "_executed", counted)
+    (operations,) = by_database(recorded.pairs, model).values()
+    _, outcome = decide(model, model.init(), operations, OPEN - 1, Budget(configurations=2000))
+    assert outcome.valid is not True

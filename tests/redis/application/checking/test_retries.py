@@ -1,0 +1,43 @@
+"""An unanswered write that is sent again is found, however often the application sends it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from harness.history.operations import History
+from harness.redis.application.checking.connections import retries
+from tests.redis.application.recording.conversation import Tape
+
+
+@pytest.mark.parametrize("command", ["INCRBY balance 5", "EVAL x 1 balance", "NEW.WRITE balance"])
+@pytest.mark.parametrize(
+    ("sent", "expected"),
+    [
+        ("1? 2", [(1, 2)]),
+        ("1 1? 2", [(1, 2)]),
+        ("1 1? 2 2 2", [(1, 2)]),
+        ("1? 2? 3", [(1, 2), (2, 3)]),
+        ("1? 1? 2 2", [(1, 2), (1, 2)]),
+        ("1? 2! 3", [(1, 3)]),
+        ("1 2 1? 2 3", [(1, 3)]),
+        ("1 2 1? 2", []),
+        ("1 2 3?", []),
+        ("1 1~ 2", [(1, 2)]),
+    ],
+)
+def test_retries(tmp_path, command, sent, expected):
+    """`sent`: the connections that send the command; `?` gets no reply, `~` gets one after the
+    application has given up, and `!` is refused."""
+    tape = Tape(tmp_path / "traffic.bin")
+    for connection in (1, 2, 3):
+        tape.open(connection)
+    for each in sent.split():
+        tape.ask(command, int(each[0]))
+        if not each.endswith("?"):
+            reply = b"-CLUSTERDOWN no\r\n" if each.endswith("!") else b":5\r\n"
+            tape.tell(reply, int(each[0]), heard=not each.endswith("~"))
+    operations = tape.recording().operations
+    pairs = History([replace(op, index=i) for i, op in enumerate(operations)]).pairs()
+    found = retries([p for p in pairs if p.type != "fail"])
+    assert [(a.invoke.process % 1000, b.invoke.process % 1000) for a, b in found] == expected

@@ -1,0 +1,182 @@
+"""The streaming check changes the cost of a verdict, never the verdict."""
+
+from __future__ import annotations
+
+import io
+import random
+import shlex
+import sys
+
+import pytest
+
+from harness import Spec, pipeline, plan_run
+from harness.history.application_events import TrafficSeen
+from harness.redis.application.checking import streaming
+from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.monitor import Monitor
+from harness.redis.application.running import traffic
+from targets.engine.commands import commands_of
+from targets.engine.execution import Call
+from targets.engine.models.recorded import RecordedCommands
+from targets.engine.protocol import Context
+from targets.engine.resp import encode
+from targets.engine.state import State
+from targets.engine.version import REFERENCE
+from tests.redis.application.recording.conversation import Tape
+from tests.redis.application.recording.test_judged import checked
+from tests.support.exploration import seeds
+
+COMMANDS = [
+    "SET s{k} {v}", "GET s{k}", "INCR n{k}", "RPUSH l{k} {v}", "LPOP l{k}", "HSET h{k} f{k} {v}",
+    "SET t{k} {v} EX 9000", "GET t{k}", "MSET s{k} {v} m{k} {v}", "LMOVE l{k} l0 LEFT RIGHT",
+    "SADD e{k} {v}", "INCR l{k}",
+]  # fmt: skip
+FINAL_READS = ["GET s{k}", "GET n{k}", "LRANGE l{k} 0 -1", "HGETALL h{k}", "GET t{k}", "GET m{k}",
+               "SMEMBERS e{k}"]  # fmt: skip
+KEYS, CONNECTIONS = 4, (1, 2, 3)
+
+
+class Server:
+    """Executes concurrent pipelines in a random order, and writes frames and MONITOR output."""
+
+    def __init__(self, path, rng):
+        self.tape, self.rng, self.output = Tape(path), rng, io.BytesIO()
+        self.state = State(sharded=True, version=REFERENCE)
+        for number in CONNECTIONS:
+            self.tape.open(number)
+            self.tape.add(frames.PORT, number, b"%d" % number)
+
+    def round(self, pipelines):
+        for number, commands in pipelines.items():
+            for command in commands:
+                self.tape.ask(command, number)
+        order = self.rng.sample(list(pipelines), len(pipelines))
+        replies = {n: [self._execute(n, command) for command in pipelines[n]] for n in order}
+        for number in self.rng.sample(order, len(order)):
+            for reply in replies[number]:
+                self.tape.tell(reply, number)
+
+    def _execute(self, number, command):
+        self.tape.time += self.tape.step
+        self.output.write(b'+%.6f [0 127.0.0.1:%d] "x"\r\n' % (self.tape.time / 1e9, number))
+        context = Context(self.tape.time // 10**6, random.Random(0))
+        call = Call(self.state, commands_of(REFERENCE), context)
+        return encode(call.run(tuple(command.encode().split())))
+
+    def run(self, rounds):
+        for _ in range(rounds):
+            self.round({number: [self._command(), self._command()] for number in CONNECTIONS})
+
+    def _command(self):
+        return self.rng.choice(COMMANDS).format(k=self.rng.randrange(KEYS), v=self.tape.time)
+
+    def read_all(self):
+        for k in range(KEYS):
+            self.round({1: [read.format(k=k) for read in FINAL_READS]})
+
+    def streamed(self, output=None):
+        """Return the arguments of `operations` for a streaming check."""
+        files = {"n1": self.output if output is None else output}
+        check = StreamingVerifier(RecordedCommands(), 0)
+        return {"monitor": lambda: Monitor(files, 0), "check": check, "commands": 10**6}
+
+
+@pytest.fixture
+def server_for(tmp_path, monkeypatch):
+    monkeypatch.setattr(streaming, "BATCH", 8)
+    return lambda seed: Server(tmp_path / "traffic.bin", random.Random(seed))
+
+
+def valid(tape, **given):
+    claims = checked(tape, **given)
+    return [claims[name].valid for name in ("kept-writes", "linearizable")]
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_the_order_of_the_server_verifies_every_operation(server_for, seed):
+    server = server_for(seed)
+    server.run(30)
+    server.read_all()
+    verified = server.tape.recording(**server.streamed()).seen.verified
+    assert verified.commands == 30 * 6 + KEYS * len(FINAL_READS)
+    assert sum(verified.omitted.values()) > verified.commands / 2
+    assert valid(server.tape, **server.streamed()) == [True, True]
+
+
+@pytest.mark.parametrize("seed", seeds(4))
+def test_a_wrong_or_missing_order_causes_no_violation(server_for, seed):
+    server = server_for(seed)
+    server.run(10)
+    server.read_all()
+    swapped = server.output.getvalue().replace(b":1]", b":x]").replace(b":2]", b":1]")
+    for output in (swapped.replace(b":x]", b":2]"), b""):
+        assert False not in valid(server.tape, **server.streamed(io.BytesIO(output)))
+
+
+@pytest.mark.parametrize("seed", seeds(8))
+def test_a_key_that_disappears_is_found_as_without_streaming(server_for, seed):
+    server = server_for(seed)
+    server.run(10)
+    server.state.drop(server.rng.choice(sorted(server.state.values)))
+    server.read_all()
+    assert False in valid(server.tape)
+    assert False in valid(server.tape, **server.streamed())
+    assert server.tape.recording(**server.streamed()).seen.verified.commands > 0
+
+
+def test_a_write_whose_loss_no_reply_shows_is_not_verified(server_for):
+    server = server_for(0)
+    server.run(3)
+    server.round({1: ["XGROUP CREATE jobs g $ MKSTREAM", "XGROUP DELCONSUMER jobs g worker"]})
+    verified = server.tape.recording(**server.streamed()).verified_keys
+    assert verified
+    assert (0, b"jobs") not in verified
+
+
+@pytest.mark.parametrize(
+    "command", ["FLUSHALL", "KEYS *", "DBSIZE", "MOVE s0 1", "EVAL return 0", "JSON.SET s0 . 1"]
+)
+def test_a_command_that_may_involve_any_key_keeps_the_whole_history(server_for, command):
+    server = server_for(0)
+    server.run(3)
+    server.tape.say(command, b"*0\r\n" if command == "KEYS *" else b":1\r\n")
+    recording = server.tape.recording(**server.streamed())
+    assert recording.seen.verified is None
+    assert list(recording.operations) == list(server.tape.recording().operations)
+
+
+def test_an_unanswered_write_keeps_all_operations_on_its_key(server_for):
+    server = server_for(0)
+    for _ in range(20):
+        server.round({1: ["INCR a", "INCR b"]})
+    server.tape.ask("INCR a", 2)
+    server.tape.close(2)
+    operations = list(server.tape.recording(**server.streamed()).operations)
+    keys = [op.value[0] for op in operations if op.type == "invoke"]
+    assert keys.count("a") == 21
+    assert keys.count("b") < 20
+
+
+PROGRAM = """
+import os, redis
+r = redis.Redis.from_url(os.environ["REDIS_URL"])
+for n in range(300):
+    r.incr(f"plain:{n % 3}")
+r.eval("redis.call('SET', 'at', redis.call('TIME')[2])", 0)
+"""
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("target", ["redis", "memorydb"])
+def test_a_real_server_is_observed(tmp_path, monkeypatch, target):
+    """Without a trace of the script, nothing could be verified while streaming."""
+    monkeypatch.setattr(traffic, "MIN_STREAMED_COMMANDS", 100)
+    spec = Spec(
+        target=target, nodes=1, nemesis="none",
+        application=shlex.join([sys.executable, "-c", PROGRAM]),
+    )  # fmt: skip
+    folder = plan_run(tmp_path, "observed")
+    assert pipeline.run(spec, folder).valid is not False
+    (seen,) = pipeline.judged_before(folder).recorded.events.of(TrafficSeen)
+    assert (seen.what.verified.writes, seen.what.verified.keys) == (300, 3)

@@ -1,0 +1,149 @@
+"""Values are followed through MOVE, COPY with DB and SWAPDB, and prove nothing against a server."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from targets.engine.serialization import rdb
+from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.test_judged import QUEUED, checked
+from tests.support.exploration import seeds
+
+OK, NIL = b"+OK\r\n", b"$-1\r\n"
+KEYS = ("a", "b", "c")
+
+
+class Databases:
+    """A correct server with three databases of strings."""
+
+    def __init__(self):
+        self.data, self.selected = [{}, {}, {}], 0
+
+    def reply(self, line):
+        name, *rest = line.split()
+        here = self.data[self.selected]
+        if name == "GET":
+            return bulk(here[rest[0]].encode()) if rest[0] in here else NIL
+        if name == "APPEND":
+            here[rest[0]] = here.get(rest[0], "") + rest[1]
+            return b":%d\r\n" % len(here[rest[0]])
+        if name in ("MOVE", "COPY"):
+            key, number = (rest[0], rest[1]) if name == "MOVE" else (rest[1], rest[3])
+            there = self.data[int(number)]
+            if there is here and key == rest[0]:
+                return b"-ERR source and destination objects are the same\r\n"
+            if rest[0] not in here or (key in there and "REPLACE" not in rest):
+                return b":0\r\n"
+            there[key] = here.pop(key) if name == "MOVE" else here[rest[0]]
+            return b":1\r\n"
+        if name == "SWAPDB":
+            one, other = map(int, rest)
+            self.data[one], self.data[other] = self.data[other], self.data[one]
+        elif name == "SELECT":
+            self.selected = int(rest[0])
+        elif name == "FLUSHDB":
+            here.clear()
+        return OK
+
+
+def command(rng):
+    (key, other), (one, two) = rng.choices(KEYS, k=2), rng.choices("012", k=2)
+    return rng.choices(
+        [f"APPEND {key} {rng.randrange(10)}", f"GET {key}", f"SELECT {one}", f"MOVE {key} {one}",
+         f"COPY {key} {other} DB {one}{rng.choice(['', ' REPLACE'])}", f"SWAPDB {one} {two}",
+         "FLUSHDB"],
+        (8, 3, 2, 2, 2, 1, 0.3),
+    )[0]  # fmt: skip
+
+
+def record(path, server, steps):
+    """Return a tape with commands and transactions, followed by a read of all keys."""
+    (path / "traffic.bin").unlink(missing_ok=True)
+    tape = Tape(path / "traffic.bin")
+    tape.open()
+    for step in steps:
+        if isinstance(step, str):
+            tape.say(step, server.reply(step))
+        elif callable(step):
+            step()
+        else:
+            tape.say("MULTI")
+            for line in step:
+                tape.say(line, QUEUED)
+            tape.say("EXEC", b"*%d\r\n" % len(step) + b"".join(map(server.reply, step)))
+    for number in "012":
+        for line in (f"SELECT {number}", *(f"GET {key}" for key in KEYS)):
+            tape.say(line, server.reply(line))
+    return tape
+
+
+def is_followed(steps):
+    """The recording cannot tell apart two transfers of one request to the same key, and of
+    consecutive commands on whole databases it keeps only the first and the last."""
+    texts = [str(step) for step in steps]
+    sweeps = sum(text.count("SWAPDB") + text.count("FLUSHDB") for text in texts)
+    return sweeps <= 2 and all(text.count("MOVE") + text.count("COPY") <= 1 for text in texts)
+
+
+def test_a_correct_server_is_not_invalid_and_its_writes_are_checked(tmp_path):
+    for seed in seeds(15, 1000):
+        rng = random.Random(seed)
+        steps = [
+            command(rng) if rng.random() < 0.8 else [*dict.fromkeys(command(rng) for _ in "123")]
+            for _ in range(15)
+        ]
+        verdicts = checked(record(tmp_path, Databases(), ["APPEND a 0", *steps]))
+        assert all(each.valid is not False for each in verdicts.values()), (seed, steps)
+        if is_followed(steps):
+            assert not verdicts["judged-keys"].evidence["unchecked"], (seed, steps)
+
+
+@pytest.mark.parametrize("transfer", ["MOVE a 1", "COPY a a DB 1", "SWAPDB 0 1"])
+def test_a_wrong_value_in_the_destination_is_not_counted_as_checked(tmp_path, transfer):
+    server = Databases()
+    steps = ["APPEND a 1", transfer, lambda: server.data[1].update(a="wrong")]
+    verdicts = checked(record(tmp_path, server, steps))
+    unchecked = verdicts["judged-keys"].evidence["unchecked"]
+    assert transfer.split()[0] in {each["command"] for each in unchecked}
+    assert verdicts["linearizable"].valid is not False
+
+
+def test_a_move_in_a_transaction_that_watches_another_key_is_followed(tmp_path):
+    steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
+    assert not checked(record(tmp_path, Databases(), steps))["judged-keys"].evidence["unchecked"]
+
+
+@pytest.mark.parametrize(("restored", "is_checked"), [(b"1", True), (b"wrong", False)])
+def test_an_unknown_payload_holds_the_value_that_was_dumped(tmp_path, restored, is_checked):
+    body = b"\xc8a format of the future\x0a\x00"
+    payload = body + rdb.crc64(body).to_bytes(8, "little")
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    tape.say("SET a 1")
+    tape.say("DUMP a", bulk(payload))
+    tape.say("SET a 2")
+    tape.say(["RESTORE", "b", "0", payload])
+    tape.say("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
+    verdicts = checked(tape)
+    assert verdicts["linearizable"].valid is True
+    assert (not verdicts["judged-keys"].evidence["unchecked"]) is is_checked
+
+
+def test_a_key_that_is_still_there_after_a_move_is_a_violation(tmp_path):
+    server = Databases()
+    steps = ["APPEND a 1", "MOVE a 1", lambda: server.data[0].update(a="1")]
+    assert False in {each.valid for each in checked(record(tmp_path, server, steps)).values()}
+
+
+def test_a_flush_in_a_transaction_does_not_abort_it(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open()
+    for line in ("SET a 1", "WATCH a", "MULTI"):
+        tape.say(line)
+    for line in ("FLUSHDB", "SET a 2"):
+        tape.say(line, QUEUED)
+    tape.say("EXEC", b"*2\r\n" + OK * 2)
+    tape.say("GET a", bulk(b"2"))
+    assert all(each.valid is True for each in checked(tape).values())

@@ -1,0 +1,233 @@
+"""A lost write is reported as lost or as unchecked, whatever a script does with its key."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from harness.checkers.verdict import UNKNOWN, worst
+from harness.history import events
+from harness.history.events import Primaries
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.redis.application.checking import hidden_losses
+from harness.redis.application.checking.write_coverage import UNCHECKED_READ
+from harness.redis.application.recording import frames
+from targets.engine.frozen import copied
+from tests.redis.application.checking.test_checks import application
+from tests.redis.application.recording.conversation import MS
+from tests.redis.application.recording.test_judged import checked
+from tests.redis.application.recording.test_traces import Server
+from tests.support.exploration import seeds
+
+READS = {
+    b"string": ("GET",), b"list": ("LRANGE", 0, -1), b"set": ("SMEMBERS",), b"hash": ("HGETALL",),
+    b"stream": ("XRANGE", "-", "+"), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
+}  # fmt: skip
+
+
+def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False):
+    """Check commands around a failover from n1 to n2, which may lose the commands `at_risk`."""
+    folder.mkdir(exist_ok=True)
+    server = Server(folder, observed=observed)
+    for command in [*[("INCR", "filler")] * 12, *setup]:
+        server(*command)
+    server.tape.time += 5000 * MS
+    values = {key: copied(value) for key, value in server.state.values.items()}
+    expires = dict(server.state.expires)
+    for command in at_risk:
+        server(*command)
+    keys = {b"k", b"j", *server.state}
+    if lost:
+        server.state.clear()
+        for key, value in values.items():
+            server.state.put(key, value)
+        server.state.expires.update(expires)
+    failover = server.tape.time = server.tape.time + 10 * MS
+    for command in later:
+        server(*command)
+    for key in sorted({*keys, *values, *server.state}):
+        if (kind := server("TYPE", key)) in READS:
+            server(READS[kind][0], key, *READS[kind][1:])
+            if not only_values:
+                server("PTTL", key)
+            if not only_values and kind == b"stream":
+                server("XINFO", "GROUPS", key)
+                server("XINFO", "CONSUMERS", key, "g")
+    server.tape.add(frames.CLOSED, 1, frames.BY_APPLICATION)
+    recording, history = server.tape.recording(monitor=server.monitor), History()
+    primaries = Primaries(changes=[(0, "s1", "n1"), (failover, "s1", "n2")])
+    operations = [
+        replace(op, node="n2") if op.time > failover and op.node else op
+        for op in recording.operations
+    ]
+    for event in (replace(recording.seen, empty=True), primaries):
+        operations += events.operations(event, None, 0, server.tape.time + 1)
+    for op in operations:
+        op.index = len(history)
+        history.append(op)
+    recorded = Recorded(history)
+    return {name: each.check(recorded) for name, each in application().claims_of_database().items()}
+
+
+def verdict(found):
+    return worst(each.valid for each in found.values())
+
+
+def script(body):
+    """Return a call in which `$` stands for `redis.call`, and `T` for reading the time."""
+    code = body.replace("T;", "local now = $('TIME')[1]").replace("$", "redis.call")
+    return "EVAL", code.replace("'k'", "KEYS[1]").replace("'j'", "KEYS[2]"), 2, "k", "j"
+
+
+STRING = [("SET", "k", 1)], [("INCR", "k")]
+LIST = [("RPUSH", "k", "a")], [("RPUSH", "k", "b")]
+HASH = [("HSET", "k", "f", 1, "g", 1)], [("HINCRBY", "k", "f", 1)]
+GROUP = [("XADD", "k", "1-1", "f", "v"), ("XGROUP", "CREATE", "k", "g", 0)]
+HIDING = [
+    (STRING, [script("T; $('SET', 'k', $('GET', 'k') + 1)")]),
+    (STRING, [script("local v = $('GET', 'k') T; $('SET', 'k', v + 1)")]),
+    (STRING, [script("T; $('SET', 'j', $('GET', 'k')) $('DEL', 'k')")]),
+    (STRING, [script("T; $('RENAME', 'k', 'j') $('SETEX', 'j', 900, $('GET', 'j'))")]),
+    (STRING, [script("T; return $('GET', 'k')"), ("SET", "k", 9)]),
+    (STRING, [("EXISTS", "k"), script("T; $('SET', 'k', $('INCR', 'k'))")]),
+    (LIST, [script("T; local v = $('LLEN', 'k') $('DEL', 'k') $('RPUSH', 'k', v)")]),
+    (LIST, [script("T; return $('LPOP', 'k', 5)")]),
+    (HASH, [script("T; $('HSET', 'k', 'f', $('HGET', 'k', 'f') + 1)")]),
+    (([("SET", "k", 1)], [("DEL", "k")]), [script("T; return $('GETDEL', 'k')")]),
+]
+
+
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize(("writes", "later"), HIDING)
+def test_a_partial_script_cannot_hide_a_loss(tmp_path, writes, later, observed):
+    found = run(tmp_path, *writes, later, lost=True, observed=observed)
+    assert verdict(found) == UNKNOWN
+    assert not observed or UNCHECKED_READ in found["judged-keys"].why
+
+
+@pytest.mark.parametrize(
+    ("writes", "later", "shows_loss"),
+    [
+        (STRING, [script("T; $('SET', 'k', now)")], False),
+        (STRING, [script("T; $('DEL', 'k')")], False),
+        (HASH, [script("T; $('HSET', 'k', 'f', $('HGET', 'k', 'g'))")], False),
+        (HASH, [script("T; $('HSET', 'k', 'g', $('HGET', 'k', 'f'))")], True),
+        (STRING, [script("T; return $('INCR', 'k')")], True),
+        (STRING, [("GET", "k"), script("T; $('SET', 'k', $('GET', 'k') + 1)")], True),
+        (STRING, [script("T; $('SET', 'j', $('GET', 'k')) $('RENAME', 'k', 'j')")], True),
+        (LIST, [script("$('SET', 'j', $('RPOP', 'k')) T; $('DEL', 'k')")], True),
+    ],
+)
+def test_a_write_is_checked_if_its_loss_shows_or_nothing_reads_it(
+    tmp_path, writes, later, shows_loss
+):
+    assert verdict(run(tmp_path / "kept", *writes, later, lost=False)) is True
+    assert verdict(run(tmp_path / "lost", *writes, later, lost=True)) is not shows_loss
+
+
+def test_losses_beyond_the_budget_count_as_hidden_but_counters_need_none(tmp_path, monkeypatch):
+    monkeypatch.setattr(hidden_losses, "MAX_STEPS", 0)
+    monkeypatch.setattr(hidden_losses, "STEPS_PER_OPERATION", 0)
+    limiter = script("T; $('EXPIRE', 'k', 900) return $('INCR', 'k')")
+    assert verdict(run(tmp_path / "a", *STRING, [limiter], lost=False)) is True
+    assert (
+        verdict(run(tmp_path / "b", *STRING, [script("T; $('DEL', 'k')")], lost=False)) == UNKNOWN
+    )
+
+
+STEPS = [
+    "v = v .. $('LLEN', K)", "v = v .. tostring($('LPOP', K))", "$('RPUSH', K, v)", "$('DEL', K)",
+    "v = v .. table.concat($('LRANGE', K, 0, -1))", "$('LTRIM', K, 1, -1)", "T;",
+    "$('RPOPLPUSH', K, 'j')", "v = v .. $('LREM', K, 0, 'b')",
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", seeds(25))
+def test_a_loss_that_changes_a_reply_is_never_valid(tmp_path, seed):
+    rng = random.Random(seed)
+    later = []
+    for _ in range(3):
+        steps = rng.choices(STEPS, k=3)
+        steps.insert(rng.randrange(2), "T;")
+        key = rng.choice(["'k'", "'k'", "'j'"])
+        body = " ".join(steps).replace("K,", f"{key},").replace("K)", f"{key})")
+        later.append(script(f"local v = '' {body} return v"))
+    at_risk = [rng.choice([("RPUSH", "k", "b"), ("LPOP", "k"), ("LSET", "k", 0, "b")])]
+    replies = []
+    for commands in ([*LIST[0], *at_risk], LIST[0]):
+        server = Server(tmp_path)
+        replies.append([server.unrecorded(*each)[0] for each in [*commands, *later]][-3:])
+    assert verdict(run(tmp_path / "kept", LIST[0], at_risk, later, lost=False)) is not False
+    if replies[0] != replies[1]:
+        assert verdict(run(tmp_path / "lost", LIST[0], at_risk, later, lost=True)) is not True
+
+
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize("in_script", [False, True])
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_consumer_that_came_back_is_either_lost_or_unchecked(tmp_path, lost, in_script, observed):
+    setup = [*GROUP, ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">")]
+    delete = script("$('XGROUP', 'DELCONSUMER', 'k', 'g', 'c')")
+    if not in_script:
+        delete = "XGROUP", "DELCONSUMER", "k", "g", "c"
+    for name, acknowledged in [("pending", []), ("idle", [("XACK", "k", "g", "1-1")])]:
+        commands = [*setup, *acknowledged], [delete], []
+        found = run(tmp_path / name, *commands, lost=lost, observed=observed)
+        lost_writes = len(found["kept-writes"].evidence.get("lost_commands", []))
+        assert lost_writes + found["judged-keys"].evidence["unchecked_at_risk"] == lost
+
+
+@pytest.mark.parametrize(
+    "error",
+    ["BUSY later", "READONLY no", "NOSCRIPT x", "LOADING", "MOVED 1 a", "ERR unknown command"],
+)
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_script_may_write_and_return_an_error_that_looks_like_a_refusal(
+    tmp_path, error, observed, lost
+):
+    call = script(f"$('INCR', 'k') return {{err = '{error}'}}")
+    found = run(tmp_path, STRING[0], [call], [], lost=lost, observed=observed)
+    assert verdict(found) == (not lost if observed else UNKNOWN)
+
+
+def test_an_error_that_a_script_reads_from_the_data_leaves_its_write_unchecked(tmp_path):
+    call = script("$('INCR', 'k') return {err = $('GET', 'j')}")
+    assert verdict(run(tmp_path, [("SET", "j", "BUSY x")], [call], [], lost=True)) == UNKNOWN
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_script_or_transaction_that_only_reads_is_no_write_at_risk(tmp_path, in_transaction):
+    server = Server(tmp_path)
+    if in_transaction:
+        for line, reply in [("MULTI", b"+OK"), ("GET k", b"+QUEUED"), ("EXEC", b"*1\r\n$-1")]:
+            server.tape.say(line, reply + b"\r\n")
+    else:
+        server(*script("T; return $('GET', 'k')"))
+    evidence = checked(server.tape, monitor=server.monitor)["judged-keys"].evidence
+    assert (evidence["acknowledged_writes"], evidence["unchecked"]) == (1, [])
+
+
+LEASE = [("SET", "k", 1, "EX", 900)]
+
+
+@pytest.mark.parametrize(
+    ("setup", "write", "changes_value"),
+    [
+        (LEASE, ("EXPIRE", "k", 9000), False),
+        (LEASE, ("PERSIST", "k"), False),
+        (LEASE, ("SET", "k", 1), False),
+        (LEASE, ("SETEX", "k", 9000, 1), False),
+        (LEASE, script("$('EXPIRE', 'k', 9000)"), False),
+        (GROUP, ("XGROUP", "SETID", "k", "g", "$"), False),
+        (LEASE, ("SETEX", "k", 9000, 2), True),
+    ],
+)
+def test_a_final_read_of_values_checks_no_ttl_or_group(tmp_path, setup, write, changes_value):
+    found = run(tmp_path / "values", setup, [write], [], lost=False, only_values=True)
+    assert verdict(found) == (changes_value or UNKNOWN)
+    assert verdict(run(tmp_path / "all", setup, [write], [], lost=False)) is True
+    assert verdict(run(tmp_path / "lost", setup, [write], [], lost=True)) is False

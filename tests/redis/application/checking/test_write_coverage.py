@@ -1,0 +1,199 @@
+"""A run is valid only if the loss of any write that a fault put at risk would have been noticed."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from harness.checkers.verdict import UNKNOWN, Verdict, worst
+from harness.history import events
+from harness.history.application_events import TrafficSeen, Verified
+from harness.history.events import FaultBegan, FaultEnded, Primaries
+from harness.history.operations import History, Op
+from harness.history.record import Asked
+from harness.history.recorded import Recorded
+from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application
+from tests.support.claims import overlapping
+from tests.support.exploration import seeds
+
+FAILOVER_MS = 10_000
+FAILOVER = (0, Primaries(changes=[(0, "s1", "n1"), (FAILOVER_MS * MS, "s1", "n2")]))
+NO_FAILOVER = (0, Primaries(changes=[(0, "s1", "n1")]))
+READS = {"GET", "HGET", "TYPE", "LRANGE", "LLEN", "KEYS", "SRANDMEMBER", "TTL"}
+Sent = tuple[int, str, Any]  # a time in ms, a command, and its reply; ... if it has none
+# Enough checked writes for a verdict.
+FILLER: list[Sent] = [*((i, "INCR n", i) for i in range(1, 10)), (30_000, "GET n", "9")]
+
+
+def checked(sent: Sequence[Sent], *noted: tuple[int, Any]) -> dict[str, Verdict]:
+    """Check commands that n1 answers before `FAILOVER_MS`, and n2 later if there is a failover.
+    The model does not know the commands of modules, which have a dot in their names."""
+    history = History()
+    for process, (ms, command, reply) in enumerate(sorted(sent, key=lambda each: each[0])):
+        words = command.split()
+        f = "other" if "." in words[0] else "read" if words[0] in READS else "write"
+        if words[0] == "EVALSHA":
+            f = "script"
+        seen = words[1:2] if f == "other" else None if reply is ... else reply
+        node = "n2" if ms > FAILOVER_MS and FAILOVER in noted else "n1"
+        asked = ["g", [words, seen if f == "other" else None, BEGAN_MS + ms, None]]
+        history.append(Op(len(history), ms * MS, "invoke", process, f, asked))
+        done = ["g", [words, seen, BEGAN_MS + ms, BEGAN_MS + ms + 1]]
+        outcome: Any = ("info", asked) if reply is ... else ("ok", done)
+        history.append(Op(len(history), ms * MS + 1, outcome[0], process, f, outcome[1], node=node))
+    for ms, what in noted:
+        history += events.operations(what, None, len(history), (ms or 40_000) * MS)
+    harms = {"kill": ["memory"], "move-slots": ["slots"]}
+    recorded = Recorded(history, replace(overlapping([]).record, asked=Asked(harms=harms)))
+    return {name: each.check(recorded) for name, each in application().claims_of_database().items()}
+
+
+def unchecked(verdict: Verdict) -> list[tuple[str, str, bool, int]]:
+    groups = verdict.evidence["unchecked"]
+    return sorted((g["command"], g["reason"], g["at_risk"], g["writes"]) for g in groups)
+
+
+def test_one_unchecked_write_at_risk_makes_the_run_unknown() -> None:
+    sent = [*FILLER, (9500, "JSON.SET doc $ 1", "OK"), (20_000, "TYPE doc", "none")]
+    verdict = checked(sent, FAILOVER)["judged-keys"]
+    assert verdict.valid == UNKNOWN
+    assert verdict.why.startswith(
+        "a fault may have lost 1 acknowledged write that could not be checked: JSON.SET (1) on the "
+        "key doc, which the checker cannot model"
+    )
+    assert verdict.evidence["unchecked"] == [
+        {"command": "JSON.SET", "reason": "JSON.SET", "at_risk": True, "writes": 1, "keys": ["doc"]}
+    ]
+
+
+@pytest.mark.parametrize("ms", [100, 15_000])
+def test_an_unchecked_write_that_was_not_at_risk_is_only_listed(ms: int) -> None:
+    verdict = checked([*FILLER, (ms, "JSON.SET doc $ 1", "OK")], FAILOVER)["judged-keys"]
+    assert verdict.valid is True
+    assert "9 of 10 acknowledged writes were checked" in verdict.why
+    assert "no fault could have lost the other 1: JSON.SET (1) on the key doc" in verdict.why
+
+
+def test_writes_are_counted_and_not_keys() -> None:
+    settings: list[Sent] = [(i, f"SET s{i} 1", "OK") for i in range(9)]
+    reads: list[Sent] = [(900 + i, f"GET s{i}", "1") for i in range(9)]
+    orders: list[Sent] = [(100 + i, "TS.ADD orders * 1", i) for i in range(10)]
+    verdict = checked([*settings, *orders, *reads], NO_FAILOVER)["judged-keys"]
+    assert verdict.valid == UNKNOWN
+    assert verdict.why.startswith("10 of 19 acknowledged writes could not be checked: TS.ADD (10)")
+
+
+PUSH, OPAQUE = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
+HIDDEN = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
+
+
+@pytest.mark.parametrize(
+    ("sent", "expected"),
+    [
+        ([PUSH, OPAQUE], HIDDEN),
+        ([PUSH, (12_000, "LLEN q", 1), OPAQUE], HIDDEN),  # not the whole value
+        ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN),  # before the failover
+        ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), OPAQUE], HIDDEN[:1]),
+        ([PUSH, (12_000, "DEL q", 1), OPAQUE], [("DEL", "M.TRIM", False, 1), HIDDEN[0]]),
+        ([PUSH, OPAQUE, (16_000, "DEL q", 1)], []),
+        ([PUSH, OPAQUE, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
+        ([PUSH, OPAQUE, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
+        ([PUSH, OPAQUE, (16_000, "LLEN q", 0)], HIDDEN),  # known again, but not overwritten
+        ([PUSH, (9900, "M.TRIM q", ...)], HIDDEN[1:]),  # unanswered, and it explains the loss
+    ],
+)
+def test_a_later_unknown_command_hides_earlier_writes(sent: list[Sent], expected: Any) -> None:
+    found = checked([*FILLER, *sent, (20_000, "TYPE q", "none")], FAILOVER)
+    assert found["kept-writes"].valid is True
+    assert unchecked(found["judged-keys"]) == expected
+
+
+def test_a_flush_overwrites_every_key() -> None:
+    sent = [
+        PUSH,
+        OPAQUE,
+        (16_000, "FLUSHDB", "OK"),
+        (17_000, "RPUSH q b", 1),
+        (18_000, "LLEN q", 1),
+    ]
+    assert unchecked(checked(sent, FAILOVER)["judged-keys"]) == []
+
+
+def test_a_read_of_the_value_does_not_check_a_ttl() -> None:
+    sent = [(20, "SET q 1", "OK"), (9500, "EXPIRE q 900", 1), (12_000, "GET q", "1"), OPAQUE]
+    assert ("EXPIRE", "M.TRIM", True, 1) in unchecked(checked(sent, FAILOVER)["judged-keys"])
+
+
+@pytest.mark.parametrize(
+    ("reads", "valid"),
+    [([], UNKNOWN), ([(9600, "LLEN q", 1)], UNKNOWN), ([(12_000, "LLEN q", 1)], True),
+     ([(12_000, "KEYS *", ["n", "q"])], True)],
+)  # fmt: skip
+def test_a_write_at_risk_needs_a_read_after_the_failover(reads: list[Sent], valid: Any) -> None:
+    assert checked([*FILLER, PUSH, *reads], FAILOVER)["judged-keys"].valid == valid
+
+
+@pytest.mark.parametrize(
+    ("fault", "did", "primaries", "valid"),
+    [
+        ("kill", {"node": "n1"}, NO_FAILOVER, UNKNOWN),
+        ("kill", {}, NO_FAILOVER, UNKNOWN),
+        ("kill", {"node": "n2"}, NO_FAILOVER, True),
+        ("kill", {"node": "n1"}, FAILOVER, True),  # replaced by a replica that had the write
+        ("move-slots", {}, NO_FAILOVER, UNKNOWN),
+        ("slow", {"node": "n1"}, NO_FAILOVER, True),
+    ],
+)
+def test_a_restart_or_a_slot_migration_puts_all_earlier_writes_at_risk(
+    fault: str, did: Any, primaries: Any, valid: Any
+) -> None:
+    began, ended = (9000, FaultBegan(fault=fault, did=did)), (11_000, FaultEnded(fault=fault))
+    sent = [*FILLER, (100, "JSON.SET doc $ 1", "OK")]
+    assert checked(sent, began, ended, primaries)["judged-keys"].valid == valid
+
+
+def test_what_no_check_covers_is_listed() -> None:
+    sent = [*FILLER, (20, "JSON.SET doc $ 1", "OK"), (30, "TYPE doc", "ReJSON-RL")]
+    sent += [(40, "SADD s a b", 2), (50, "SRANDMEMBER s", "a")]
+    seen = TrafficSeen(empty=True, asked={"PUBLISH": 2, "PING": 1})
+    verdict = checked(sent, (0, seen))["judged-keys"]
+    assert verdict.valid is True
+    assert verdict.why.endswith(
+        "not checked: the delivery of pub/sub messages; some replies to SRANDMEMBER and TYPE"
+    )
+
+
+def test_writes_that_were_verified_while_streaming_count_as_checked() -> None:
+    seen = TrafficSeen(empty=True, verified=Verified(commands=900, writes=500, keys=3))
+    verdict = checked([(20, "JSON.SET doc $ 1", "OK")], (0, seen))["judged-keys"]
+    assert verdict.valid is True
+    assert verdict.why.startswith("500 of 501 acknowledged writes were checked")
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_every_key_that_a_failover_changed_is_reported_as_lost_or_unchecked(seed: int) -> None:
+    """The server appends for M.PUSH as for RPUSH, but the model does not know that."""
+    rng, sent = random.Random(seed), list(FILLER)
+    served: dict[str, list[str]] = {key: [] for key in "abcdef"}
+    lossless: dict[str, list[str]] = {key: [] for key in served}
+    for ms in [*range(100, 105), *range(9500, 9505), *range(12_000, 12_005)]:
+        if ms == 9500:
+            replica = {key: [*value] for key, value in served.items()}
+        elif ms == 12_000:
+            served = replica
+        key, name = rng.choice("abcdef"), rng.choice(["RPUSH", "RPUSH", "M.PUSH", "DEL"])
+        reply = int(bool(served[key])) if name == "DEL" else len(served[key]) + 1
+        sent.append((ms, f"DEL {key}" if name == "DEL" else f"{name} {key} {ms}", reply))
+        for state in (served, lossless):
+            state[key] = [] if name == "DEL" else [*state[key], str(ms)]
+    sent += [(20_000 + ord(key), f"LRANGE {key} 0 -1", value) for key, value in served.items()]
+    found = checked(sent, FAILOVER)
+    at_risk = [each for each in found["judged-keys"].evidence["unchecked"] if each["at_risk"]]
+    lost = found["kept-writes"].evidence.get("lost_commands", [])
+    reported = {key for each in [*lost, *at_risk] for key in each["keys"]}
+    assert {key for key in served if served[key] != lossless[key]} <= reported
+    assert served == lossless or worst(each.valid for each in found.values()) is not True

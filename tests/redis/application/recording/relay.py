@@ -1,0 +1,114 @@
+"""A relay between clients and a server of a test, which records what they say.
+
+It is slow and simple, and shares no code with the recorder of links, so that what it records of
+real clients and servers checks the description of the file, too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import threading
+import time
+
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.frames import Frame
+from targets.engine.resp import RequestParser, pack
+
+
+class Relay:
+    """Listens at `port`, and forwards to a server's. `path`: the file."""
+
+    def __init__(self, path, server_port):
+        self._file = path.open("wb")
+        self._server_port = server_port
+        self._lock = threading.Lock()
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self._listener.getsockname()[1]
+        self._sockets = []
+        self._threads = [threading.Thread(target=self._accept)]
+        self._threads[0].start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        """Return when all connections are closed; after an error, close them."""
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+        for each in self._sockets if kind is not None else ():
+            with contextlib.suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+        for thread in self._threads:
+            thread.join()
+        for each in self._sockets:
+            each.close()
+        self._file.close()
+
+    def _write(self, kind, connection, data):
+        with self._lock:
+            frames.write(self._file, Frame(kind, connection, time.monotonic_ns(), data))
+
+    def _accept(self):
+        number = 0
+        while True:
+            try:
+                client, _ = self._listener.accept()
+            except OSError:
+                return
+            number += 1
+            server = socket.create_connection(("127.0.0.1", self._server_port))
+            self._sockets += client, server
+            self._write(frames.OPENED, number, b"n1")
+            for forward in (self._requests, self._replies):
+                self._threads.append(
+                    threading.Thread(target=forward, args=(number, client, server))
+                )
+                self._threads[-1].start()
+
+    def _requests(self, number, client, server):
+        parser = RequestParser()
+        while data := _received(client):
+            for words in parser.feed(data):
+                self._write(frames.REQUEST, number, pack(words))
+            server.sendall(data)
+        self._write(frames.CLOSED, number, frames.BY_APPLICATION)
+        with contextlib.suppress(OSError):
+            server.shutdown(socket.SHUT_RDWR)
+
+    def _replies(self, number, client, server):
+        left, heard = b"", 0
+        while data := _received(server):
+            left += data
+            while (end := _end(left, 0)) is not None:
+                self._write(frames.REPLY, number, left[:end])
+                left, heard = left[end:], heard + 1
+            client.sendall(data)
+            with self._lock:
+                frames.write(self._file, frames.heard(number, time.monotonic_ns(), heard))
+        with contextlib.suppress(OSError):
+            client.shutdown(socket.SHUT_RDWR)
+
+
+def _received(connection):
+    try:
+        return connection.recv(1 << 16)
+    except OSError:
+        return b""
+
+
+def _end(data, at):
+    """Return where the reply ends that begins at a position, None if it is not complete."""
+    line = data.find(b"\r\n", at)
+    if line < 0:
+        return None
+    kind, head, at = data[at : at + 1], data[at + 1 : line], line + 2
+    if kind in b"$=!":
+        end = at if head == b"-1" else at + int(head) + 2
+        return end if end <= len(data) else None
+    if kind in b"*~>%":
+        for _ in range(int(head) * (2 if kind == b"%" else 1)):
+            at = _end(data, at)
+            if at is None:
+                return None
+    return at

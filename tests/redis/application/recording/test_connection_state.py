@@ -1,0 +1,177 @@
+"""Connection state follows the server's replies, also where the server refuses a command."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from harness.redis.application.recording.conversations import Conversation
+from harness.redis.application.recording.resp import reply_of
+from harness.redis.application.recording.sessions import Session, Watch
+from harness.topology import slot_of
+from targets.engine.resp import pack
+from tests.redis.application.recording.conversation import bulk
+from tests.redis.application.recording.relay import _end
+from tests.support.exploration import amount, random_for
+from tests.support.live import redis_server
+
+OK, QUEUED, ONE = b"+OK\r\n", b"+QUEUED\r\n", b":1\r\n"
+NO_DATABASE = b"-ERR DB index is out of range\r\n"
+MESSAGE = pack([b"message", b"c", b"m"])
+MOVED = b"-MOVED %d 127.0.0.1:1\r\n" % slot_of("c")
+
+
+def confirmation(kind, channel=b"c", count=1, type=b"*"):
+    name = b"$-1\r\n" if channel is None else bulk(channel)
+    return type + b"3\r\n" + bulk(kind) + name + b":%d\r\n" % count
+
+
+class Followed:
+    """A pipeline of commands, separated by semicolons, and all that the server sent.
+
+    Attributes:
+        commands: (database, command, reply) of each command, also of those in transactions.
+    """
+
+    def __init__(self, pipeline, replies):
+        self.commands = []
+        self.session = Session(1, "n1", self)
+        conversation = Conversation(self.session.take)
+        for line in pipeline.split("; "):
+            conversation.asked(tuple(line.encode().split()), 0, 0)
+        for reply in replies:
+            conversation.answered(reply, 1)
+        conversation.ended()
+        self.lost = conversation.lost
+
+    def command(self, session, exchange):
+        self.commands.append((session.database, b" ".join(exchange.words).decode(), exchange.reply))
+
+    def watch(self, session, exchange):
+        return Watch("1", ())
+
+    def transaction(self, session, exchange, commands, watches):
+        self.commands += [
+            (each.database, b" ".join(each.words).decode(), None) for each in commands
+        ]
+
+
+@pytest.mark.parametrize(
+    ("result", "databases"),
+    [
+        (b"*4\r\n" + OK + ONE + OK + ONE, [1, 99, 99]),
+        (b"*4\r\n" + OK + ONE + NO_DATABASE + ONE, [1, 1, 1]),
+        (b"*4\r\n" + NO_DATABASE + ONE + NO_DATABASE + ONE, [0, 0, 0]),
+        (b"*-1\r\n", [0, 0, 0]),
+        (b"_\r\n", [0, 0, 0]),
+        (b"-EXECABORT no\r\n", [0, 0, 0]),
+    ],
+)
+def test_select_in_a_transaction_counts_only_if_it_succeeded(result, databases):
+    pipeline = "MULTI; SELECT 1; INCR a; SELECT 99; INCR a; EXEC; INCR a"
+    followed = Followed(pipeline, [OK, *[QUEUED] * 4, result, ONE])
+    assert [db for db, command, _ in followed.commands if command == "INCR a"] == databases
+
+
+def test_readonly_takes_effect_in_a_transaction():
+    assert Followed("MULTI; READONLY; EXEC", [OK, QUEUED, b"*1\r\n" + OK]).session.readonly
+
+
+SUBSCRIBED, PUSHED = confirmation(b"subscribe"), confirmation(b"subscribe", type=b">")
+SHARDED, UNSHARDED = confirmation(b"ssubscribe"), confirmation(b"sunsubscribe", count=0)
+HELLO_3, PONG = b"%0\r\n", pack([b"pong", b""])
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "replies"),
+    [
+        ("CLIENT REPLY OFF; LAST", [b"-NOPERM no\r\n", ONE]),
+        ("CLIENT REPLY SKIP; GET a; LAST", [b"-NOPERM to run 'client|reply'\r\n", OK, ONE]),
+        ("CLIENT REPLY SKIP; GET a; LAST", [b"-WRONGTYPE no\r\n"]),
+        ("CLIENT REPLY NEVER; LAST", [b"-ERR syntax error\r\n", ONE]),
+        ("CLIENT REPLY SKIP; RESET; LAST", [ONE]),
+        ("CLIENT REPLY OFF; CLIENT REPLY SKIP; GET a; GET a; RESET; LAST", [b"+RESET\r\n", ONE]),
+        ("MULTI; CLIENT REPLY OFF; EXEC; LAST", [OK, b"-ERR no\r\n", b"-EXECABORT\r\n", ONE]),
+        ("MONITOR; MONITOR; LAST", [OK, b'+1.5 [0 lua] "get"\r\n', ONE]),
+        ("MONITOR; LAST", [b"-NOPERM no\r\n", b"+1.5 [\r\n"]),
+        # Data that looks like a push.
+        ("LAST", [MESSAGE]),
+        ("LAST", [SUBSCRIBED]),
+        ("HELLO 3; SUBSCRIBE c; LAST", [HELLO_3, PUSHED, MESSAGE]),
+        ("SUBSCRIBE c; RESET; LAST", [SUBSCRIBED, MESSAGE, b"+RESET\r\n", MESSAGE]),
+        # Pushes that look like replies.
+        ("HELLO 3; SUBSCRIBE c; LAST", [b"-NOPROTO no\r\n", SUBSCRIBED, MESSAGE, PONG]),
+        ("HELLO 3; SUBSCRIBE c; HELLO 2; LAST", [HELLO_3, PUSHED, b"*0\r\n", MESSAGE, PONG]),
+        ("SUBSCRIBE c; RESET x; LAST", [SUBSCRIBED, b"-ERR arity\r\n", MESSAGE, PONG]),
+        ("MULTI; GET a; SUBSCRIBE c; EXEC; LAST",
+         [OK, QUEUED, b">1\r\n+x\r\n", QUEUED, b"*2\r\n" + ONE + SUBSCRIBED, MESSAGE, PONG]),
+        # The channel's slot moves.
+        ("SSUBSCRIBE c; LAST", [SHARDED, UNSHARDED, ONE]),
+        ("SSUBSCRIBE c; SSUBSCRIBE d; LAST",
+         [SHARDED, UNSHARDED, confirmation(b"ssubscribe", b"d"), PONG]),
+        ("SSUBSCRIBE c; SUNSUBSCRIBE c; LAST", [SHARDED, UNSHARDED, MOVED, ONE]),
+        ("SSUBSCRIBE c; SUNSUBSCRIBE c; GET c; LAST", [SHARDED, UNSHARDED, MOVED, MOVED, ONE]),
+        ("SSUBSCRIBE c; SUNSUBSCRIBE c; GET c; LAST", [SHARDED, UNSHARDED, MOVED, ONE]),
+        ("SSUBSCRIBE c; SUNSUBSCRIBE; LAST",
+         [SHARDED, UNSHARDED, confirmation(b"sunsubscribe", None, 0), ONE]),
+    ],
+)  # fmt: skip
+def test_the_last_command_gets_the_last_reply(pipeline, replies):
+    followed = Followed(pipeline, replies)
+    assert (followed.lost, followed.commands[-1]) == (None, (0, "LAST", replies[-1]))
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "replies"),
+    [
+        ("CLIENT REPLY SKIP; SELECT 99; GET a", [ONE]),
+        ("CLIENT REPLY SKIP; GET a; GET a", [b"-BUSY script\r\n"]),
+        ("MULTI; CLIENT REPLY OFF", [OK, QUEUED]),
+        ("MULTI; SUBSCRIBE c d", [OK, QUEUED]),
+    ],
+)
+def test_an_ambiguous_state_is_reported_and_not_guessed(pipeline, replies):
+    assert Followed(pipeline, replies).lost is not None
+
+
+STEPS = (
+    "CLIENT REPLY OFF", "CLIENT REPLY ON", "CLIENT REPLY ON", "CLIENT REPLY SKIP", "CLIENT REPLY X",
+    "RESET", "RESET x", "HELLO 2", "HELLO 3", "HELLO 4", "SELECT 0", "SELECT 1", "SELECT 99",
+    "MULTI", "EXEC", "EXEC", "DISCARD", "SUBSCRIBE c", "SUBSCRIBE c d", "UNSUBSCRIBE",
+    "UNSUBSCRIBE c", "SSUBSCRIBE c", "SUNSUBSCRIBE", "SUNSUBSCRIBE c", "NOSUCH", "PING",
+    *["CLIENT INFO", "ECHO"] * 5,
+)  # fmt: skip
+
+
+@pytest.mark.real
+def test_random_pipelines_are_followed_as_a_real_server_executes_them(tmp_path):
+    """ECHO shows which command a reply belongs to, and CLIENT INFO the selected database."""
+    rng, followed_to_the_end, rounds = random_for("connection state"), 0, amount(500)
+    with redis_server(tmp_path) as port:
+        for _ in range(rounds):
+            steps = rng.choices(STEPS, k=12)
+            lines = [f"ECHO {n}" if step == "ECHO" else step for n, step in enumerate(steps)]
+            lines += ["RESET", "RESET", "ECHO end", "QUIT"]
+            with socket.create_connection(("127.0.0.1", port), 10) as client:
+                client.sendall(b"".join(pack(line.encode().split()) for line in lines))
+                with client.makefile("rb") as file:
+                    data = file.read()
+            replies, at = [], 0
+            while (end := _end(data, at)) is not None:
+                replies.append(data[at:end])
+                at = end
+            followed = Followed("; ".join(lines), replies)
+            if followed.lost is not None:
+                assert "unsolicited" not in followed.lost or "MULTI" in lines, lines
+                continue
+            followed_to_the_end += 1
+            assert followed.commands[-2] == (0, "ECHO end", bulk(b"end")), "; ".join(lines)
+            for database, command, reply in followed.commands:
+                if reply is None or reply[:1] == b"-":
+                    continue
+                if command.startswith("ECHO"):
+                    assert reply_of(reply).decode() == command.split()[1], lines
+                elif command == "CLIENT INFO":
+                    assert b" db=%d " % database in reply, lines
+    assert followed_to_the_end > rounds // 2

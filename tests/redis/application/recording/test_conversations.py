@@ -1,0 +1,95 @@
+"""Every command gets its own reply, whatever else a server says in between."""
+
+from __future__ import annotations
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from harness.redis.application.recording.resp import words_of
+from targets.engine.resp import pack
+from tests.redis.application.recording.conversation import Tape, bulk
+from tests.support.exploration import amount
+
+PUSH = b">2\r\n$10\r\ninvalidate\r\n*-1\r\n"
+MESSAGE = b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n"
+
+
+def subscribed(kind, channel, count):
+    return b"*3\r\n" + bulk(kind) + bulk(channel) + b":%d\r\n" % count
+
+
+class Server:
+    """Answers as a server does; `reads`: the replies that reads must have, None for no reply."""
+
+    def __init__(self):
+        self.reads = []
+        self.said = []  # (command or None, replies)
+
+    def get(self, quiet=False):
+        text = b"%d" % len(self.reads)
+        self.reads.append(None if quiet else text.decode())
+        self.said.append((f"GET {text.decode()}", [] if quiet else [bulk(text)]))
+
+    def say(self, step):
+        match step:
+            case "skip":
+                self.said.append(("CLIENT REPLY SKIP", []))
+                self.get(quiet=True)
+            case "off":
+                self.said.append(("CLIENT REPLY OFF", []))
+                self.get(quiet=True)
+                self.get(quiet=True)
+                self.said.append(("CLIENT REPLY ON", [b"+OK\r\n"]))
+            case "channels":
+                one, two = subscribed(b"subscribe", b"c", 1), subscribed(b"subscribe", b"d", 2)
+                self.said.append(("SUBSCRIBE c d", [one, two, MESSAGE]))
+                all_left = [
+                    subscribed(b"unsubscribe", b"d", 1),
+                    subscribed(b"unsubscribe", b"c", 0),
+                ]
+                self.said.append(("UNSUBSCRIBE", [MESSAGE, *all_left]))
+            case "nothing left":
+                self.said.append(("PUNSUBSCRIBE", [subscribed(b"punsubscribe", b"", 0)]))
+            case "refused":
+                self.said.append(("SUBSCRIBE c", [b"-NOPERM no\r\n"]))
+            case "push":
+                self.said.append((None, [PUSH]))
+            case _:
+                self.get()
+
+
+STEPS = st.sampled_from(
+    ("read", "read", "skip", "off", "channels", "nothing left", "refused", "push")
+)
+
+
+@settings(max_examples=amount(60))
+@given(st.lists(STEPS, max_size=12), st.data())
+def test_replies_are_not_shifted_by_what_is_said_unasked(tmp_path_factory, steps, data):
+    tape, server = Tape(tmp_path_factory.mktemp("said") / "traffic.bin"), Server()
+    tape.open()
+    for step in steps:
+        server.say(step)
+    ahead = data.draw(st.integers(0, 5))  # commands in a pipeline
+    waiting = []
+    for command, replies in server.said:
+        if command is not None:
+            tape.ask(command)
+        waiting.append(replies)
+        if len(waiting) > ahead:
+            for reply in waiting.pop(0):
+                tape.tell(reply)
+    for reply in (each for replies in waiting for each in replies):
+        tape.tell(reply)
+    tape.close()
+    recording = tape.recording()
+    assert recording.seen.lost == {}
+    assert [(words[1], reply) for _, _, _, words, reply in tape.pairs()] == [
+        (str(number), reply) for number, reply in enumerate(server.reads)
+    ]
+
+
+def test_a_request_has_any_number_of_words():
+    """Without its words, each later reply would belong to the command after its own."""
+    words = (b"RPUSH", b"l", *[b""] * 70_000)
+    assert words_of(pack(words)) == words

@@ -1,0 +1,290 @@
+"""The last reading asks for every key, whatever it holds, and for those that are gone."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from harness.errors import EnvironmentFailed
+from harness.history import History
+from harness.history.events import Doubt, operations
+from harness.history.recorded import Recorded
+from harness.redis.application.recording.final_read import FUNCTIONS, packed, read_all, reply_from
+from harness.redis.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
+from harness.redis.application.recording.performed import ANY
+from harness.redis.application.recording.resp import reply_of, words_of
+from harness.redis.application.running import final_read, traffic
+from harness.redis.workloads.application import Application
+from harness.running.assembly import TRAFFIC
+from harness.topology import SLOTS, Shard, Topology, slot_of
+from harness.workloads.base import WorkloadOptions
+from targets.engine.models.recorded import RecordedCommands
+from targets.engine.resp import pack
+from tests.redis.application.recording.conversation import Tape
+
+KINDS = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
+LONG = b"x" * 100_000
+
+
+def answer(words: tuple[bytes, ...]) -> bytes:
+    match words:
+        case (b"TYPE", key):
+            return b"+%b\r\n" % KINDS[key]
+        case (b"GET", b"a"):
+            return b"$%d\r\n%b\r\n" % (len(LONG), LONG)
+        case (b"LRANGE", b"l", b"0", b"-1"):
+            return b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n"
+    return b"+OK\r\n"
+
+
+def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = answer) -> None:
+    with sock, sock.makefile("rb") as requests:
+        while head := requests.peek(1):
+            assert head[:1] == b"*"
+            sock.sendall(answer(words_of(reply_from(requests))))
+
+
+def frames_of(batches: Any) -> list[Any]:
+    return [frame for batch in batches for frame in batch.frames()]
+
+
+def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
+    def answered(words: tuple[bytes, ...]) -> bytes:
+        return b"*2\r\n$1\r\na\r\n$1\r\nl\r\n" if words[0] == b"KEYS" else answer(words)
+
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, answered))
+    server.start()
+    with ours:
+        made = frames_of(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
+    server.join()
+    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    assert (b"KEYS", b"*") in asked
+    assert [words[1] for words in asked if words[0] == b"TYPE"] == [b"gone", b"a", b"l"]
+
+
+def test_each_key_is_read_as_what_it_is() -> None:
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs,))
+    server.start()
+    with ours:
+        made = frames_of(read_all(ours, "n2", {0: [b"a", b"gone"], 3: [b"l", b"odd"]}, 7))
+    server.join()
+    assert {frame.connection for frame in made} == {7}
+    assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
+    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    assert asked == [
+        (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"), (b"PTTL", b"a"),
+        (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
+        (b"PTTL", b"l"),
+    ]  # fmt: skip
+    replies = [reply_of(frame.data) for frame in made if frame.kind == REPLY]
+    assert (replies[3], replies[-2]) == (LONG, [b"\r\n", None, []])
+    heard = [frame.data for frame in made if frame.kind == HEARD]
+    assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
+
+
+def read_from(
+    answer: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
+) -> tuple[list[str], dict[Any, str]]:
+    """Return the recorded commands of a final read after its SELECT, and the refused keys."""
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, answer))
+    server.start()
+    refused: dict[Any, str] = {}
+
+    def batches() -> Any:
+        refused.update((yield from read_all(ours, "n1", {0: keys}, 1)))
+
+    with ours:
+        requests = [frame.data for frame in frames_of(batches()) if frame.kind == REQUEST]
+    server.join()
+    return [b" ".join(words_of(each)).decode() for each in requests[1:]], refused
+
+
+def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
+    fields = [b"f%d" % n for n in range(1001)]
+    replies = {
+        (b"TYPE", b"h"): b"+hash\r\n",
+        (b"TYPE", b"s"): b"+stream\r\n",
+        (b"HGETALL", b"h"): pack([word for field in fields for word in (field, b"v")]),
+        (b"XINFO", b"GROUPS"): b"*1\r\n*4\r\n+name\r\n+g\r\n+pending\r\n:7\r\n",
+    }
+    asked, refused = read_from(
+        lambda words: replies.get(words[:2], b"+OK\r\n"), [b"h", b"s", FUNCTIONS]
+    )
+    assert refused == {}
+    assert asked == [
+        "TYPE h", "TYPE s", "FUNCTION LIST WITHCODE", "HGETALL h", "PTTL h", "XRANGE s - +",
+        "PTTL s", "XINFO STREAM s", "XINFO GROUPS s",
+        f"HPTTL h FIELDS 1000 {b' '.join(fields[:1000]).decode()}", "HPTTL h FIELDS 1 f1000",
+        "XPENDING s g - + 8", "XINFO CONSUMERS s g",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("listing", ["VRANGE v - +", "VRANDMEMBER v 1"])
+def test_arrays_and_vector_sets_are_read(listing: str) -> None:
+    replies = {
+        (b"TYPE", b"a"): b"+array\r\n",
+        (b"TYPE", b"v"): b"+vectorset\r\n",
+        (b"VCARD", b"v"): b":1\r\n",
+        (b"VRANGE", b"v"): b"-ERR unknown command\r\n",
+    }
+    replies[listing.split()[0].encode(), b"v"] = pack([b"e"])
+    asked, refused = read_from(lambda words: replies.get(words[:2], b"+OK\r\n"), [b"a", b"v"])
+    assert refused == {}
+    assert set(asked) == {
+        "TYPE a", "ARSCAN a 0 18446744073709551614", "ARNEXT a", "PTTL a",
+        "TYPE v", listing, "VCARD v", "VEMB v e", "VGETATTR v e", "PTTL v",
+    }  # fmt: skip
+
+
+def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
+    sent: list[bytes] = []
+
+    def old_server(words: tuple[bytes, ...]) -> bytes:
+        sent.append(words[0])
+        replies = {b"SELECT": b"+OK\r\n", b"TYPE": b"+hash\r\n", b"HGETALL": pack([b"f", b"v"])}
+        return replies.get(words[0], b"-ERR unknown command\r\n")
+
+    asked, refused = read_from(old_server, [FUNCTIONS, *(b"%d" % n for n in range(1000))])
+    assert refused == {}
+    assert {each.split()[0] for each in asked} == {"TYPE", "HGETALL"}
+    assert len(asked) == 2000
+    assert sent.count(b"HPTTL") <= 200
+
+
+@pytest.mark.parametrize("wrong", [b":1\r\n", b"$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n*1\r\n*0\r\n"])
+def test_a_reply_of_the_wrong_shape_is_left_to_the_checker(wrong: bytes) -> None:
+    replies = {(b"TYPE", b"h"): b"+hash\r\n", (b"TYPE", b"s"): b"+stream\r\n"}
+    asked, _ = read_from(lambda words: replies.get(words, wrong), [b"h", b"s", ANY])
+    assert asked[-1] == "XINFO GROUPS s"
+
+
+def refuse(words: tuple[bytes, ...]) -> bytes:
+    """Refuse a database, the type of a key, and the value of another one."""
+    if words in ((b"SELECT", b"3"), (b"TYPE", b"gone"), (b"GET", b"a")):
+        return b"-NOPERM no\r\n"
+    return answer(words)
+
+
+def test_an_error_is_no_answer() -> None:
+    ours, theirs = socket.socketpair()
+    server = Thread(target=serve, args=(theirs, refuse))
+    server.start()
+    reading = read_all(ours, "n2", {0: [b"a", b"gone", b"l"], 3: [b"odd"]}, 7)
+    with ours:
+        while True:
+            try:
+                next(reading)
+            except StopIteration as end:
+                refused = end.value
+                break
+    server.join()
+    assert refused == dict.fromkeys([(0, b"gone"), (0, b"a"), (3, b"odd")], "NOPERM no")
+
+
+def test_a_command_is_packed_as_it_is_read() -> None:
+    words = (b"SET", b"", b"\r\n\xff")
+    assert words_of(packed(words)) == words
+
+
+def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A key without a primary is, and one that a server goes on to refuse; one that it refuses once
+    is read again."""
+    monkeypatch.setattr(final_read, "RETRY_DELAY_S", 0)
+    asked: list[bytes] = []
+
+    def load(words: tuple[bytes, ...]) -> bytes:
+        asked.append(words[1])
+        return (
+            b"-LOADING wait\r\n" if words[1] == b"l" and asked.count(b"l") == 1 else refuse(words)
+        )
+
+    def accept(server: socket.socket) -> None:
+        for _ in range(final_read.TRIES):
+            serve(server.accept()[0], load)
+
+    others = slot_of("b")
+    shards = [
+        Shard(nodes=["n1"], primary="n1", slots=((0, others - 1), (others + 1, SLOTS - 1))),
+        Shard(name="s2", nodes=["n2"], primary=None, slots=((others, others),)),
+    ]
+    notes: list[Any] = []
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        thread = Thread(target=accept, args=(server,))
+        thread.start()
+        run = SimpleNamespace(
+            note=notes.append,
+            target=SimpleNamespace(topology=lambda: Topology(shards)),
+            env=SimpleNamespace(control_address=lambda _: server.getsockname()),
+        )
+        made = frames_of(final_read.read_final_state(run, [(0, b"l"), (0, b"gone"), (0, b"b")], 5))
+        thread.join()
+    assert {frame.connection for frame in made} == set(range(5, 5 + final_read.TRIES))
+    assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in made]
+    (doubt,) = [each.what for each in notes if isinstance(each, Doubt)]
+    assert doubt.startswith("2 of the 3 keys that the application wrote could not be read")
+
+
+def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> None:
+    """It would find values that nobody was seen to write."""
+    tape = Tape(tmp_path / TRAFFIC)
+    tape.open()
+    tape.say("SET k 1")
+    notes: list[Any] = []
+    found: list[Any] = []
+
+    async def end_recording() -> None:
+        raise EnvironmentFailed("the disk is full")
+
+    async def ask_primary(*_: Any) -> None:
+        raise EnvironmentFailed("it does not tell its time")
+
+    run = SimpleNamespace(
+        ask_primary=ask_primary,
+        target=SimpleNamespace(topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")])),
+        begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
+        folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), said=()),
+        spec=SimpleNamespace(keep_values=False), recorder=SimpleNamespace(release=found.extend),
+    )  # fmt: skip
+    env = SimpleNamespace(end_recording=end_recording)
+
+    def last(written: Any, number: int) -> Any:
+        pytest.fail("it was read")
+
+    asyncio.run(traffic.write(run, env, last, 0.0, RecordedCommands()))
+    assert [each.what for each in notes] == [
+        "some of the application's traffic was not recorded: the disk is full"
+    ]
+    assert [op.type for op in found if op.f == "write"] == ["invoke", "ok"]
+
+
+@pytest.mark.parametrize("moved_s", [0, 3600, -3600])
+def test_a_clock_that_moved_makes_no_key_vanish_early(tmp_path: Path, moved_s: int) -> None:
+    """The time of a command is between those by the clock as it was before and after."""
+    tape = Tape(tmp_path / TRAFFIC)
+    tape.open()
+    tape.say("SET k 1 EX 60")
+    tape.say("GET k", b"$-1\r\n")
+    recording = tape.recording()
+    moved = list(traffic.widened(recording.operations, moved_s * 1000))
+    for before, after in zip(recording.operations, moved, strict=True):
+        (*_, called, returned), (*_, first, last) = before.value[1], after.value[1]
+        assert first == called + min(moved_s, 0) * 1000
+        assert last == (None if returned is None else returned + max(moved_s, 0) * 1000)
+    seen = operations(structs.replace(recording.seen, empty=True), None, 0, tape.time + 1)
+    history = History([structs.replace(op, index=i) for i, op in enumerate([*moved, *seen])])
+    claims = Application(
+        WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15")
+    ).claims()
+    verdicts = [claim.check(Recorded(history)).valid for claim in claims.values()]
+    assert (False in verdicts) is (moved_s == 0)

@@ -1,0 +1,77 @@
+"""The file of frames is read as it was written, also if it was cut short."""
+
+from __future__ import annotations
+
+import io
+import random
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from harness.errors import HistoryError
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.frames import Frame
+
+FRAMES = st.builds(
+    Frame,
+    st.integers(frames.OPENED, frames.LOST),
+    st.integers(1, 2**32 - 1),
+    st.integers(0, 2**64 - 1),
+    st.binary(max_size=60),
+)
+
+
+def written(*each: Frame) -> bytes:
+    file = io.BytesIO()
+    for frame in each:
+        frames.write(file, frame)
+    return file.getvalue()
+
+
+@given(st.lists(FRAMES, max_size=5), st.data())
+def test_a_file_cut_anywhere_has_the_frames_before_the_cut(tmp_path_factory, each, data):
+    content = written(*each)
+    cut = data.draw(st.integers(0, len(content)))
+    path = tmp_path_factory.mktemp("cut") / "traffic.bin"
+    path.write_bytes(content[:cut])
+    whole = [n for n in range(len(each) + 1) if len(written(*each[:n])) <= cut]
+    assert list(frames.read(path)) == each[: whole[-1]]
+
+
+def test_a_frame_longer_than_what_is_read_at_once_is_whole(tmp_path):
+    path, long = tmp_path / "traffic.bin", Frame(frames.REPLY, 1, 5, b"x" * 3_000_000)
+    each = [Frame(frames.OPENED, 1, 4, b"n1"), long, frames.heard(1, 6, 1)]
+    path.write_bytes(written(*each))
+    assert list(frames.read(path)) == each
+
+
+def test_the_layout_is_that_of_the_recorder():
+    assert written(frames.heard(2, 3, 258)) == (
+        b"\x04" + b"\x02\0\0\0" + b"\x03\0\0\0\0\0\0\0" + b"\x04\0\0\0" + b"\x02\x01\0\0"
+    )
+
+
+def test_another_file_is_refused_with_the_place(tmp_path):
+    path = tmp_path / "traffic.bin"
+    path.write_bytes(written(Frame(frames.OPENED, 1, 4, b"n1")) + b'{"index":0,"time":12345}')
+    with pytest.raises(HistoryError, match=re.escape("byte 19 (kind 123)")):
+        list(frames.read(path))
+    with pytest.raises(HistoryError, match="cannot read"):
+        list(frames.read(tmp_path / "none"))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_batches_keep_every_frame_at_any_chunk_boundary(tmp_path, monkeypatch, seed) -> None:
+    rng = random.Random(seed)
+    monkeypatch.setattr(frames, "_CHUNK", rng.choice([1, 17, 40, 300]))
+    written = [
+        Frame(kind, connection, time, rng.randbytes(rng.choice([0, 1, 5, 100])))
+        for kind, connection, time in (rng.choices([2, 3], k=3) for _ in range(100))
+        for _ in range(rng.randrange(1, 6))
+    ]
+    with (tmp_path / "traffic").open("wb") as file:
+        for frame in written:
+            frames.write(file, frame)
+    assert list(frames.read(tmp_path / "traffic")) == written

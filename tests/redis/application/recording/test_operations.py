@@ -1,0 +1,504 @@
+"""What a conversation is as operations of a history."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from harness.history.application_events import TrafficSeen
+from harness.history.events import NodeRole
+from harness.history.operations import History
+from harness.redis.application.recording import frames
+from tests.redis.application.recording.conversation import MS, Tape, bulk
+
+
+@pytest.fixture
+def tape(tmp_path):
+    made = Tape(tmp_path / "traffic.bin")
+    made.open()
+    return made
+
+
+def test_plain_commands_are_reads_and_writes_of_their_keys(tape):
+    tape.say("SET a 1")
+    tape.say("GET a", bulk(b"1"))
+    tape.say("LRANGE b 0 -1", b"*2\r\n$1\r\nx\r\n:5\r\n")
+    tape.say("PING", b"+PONG\r\n")
+    assert tape.pairs() == [
+        ("ok", "write", "a", ("SET", "a", "1"), "OK"),
+        ("ok", "read", "a", ("GET", "a"), "1"),
+        ("ok", "read", "b", ("LRANGE", "b", "0", "-1"), ("x", 5)),
+    ]
+
+
+def test_an_operation_has_the_times_of_the_request_and_of_the_reply(tmp_path):
+    from harness.redis.application.recording.operations import operations
+    from targets.engine.models.recorded import RecordedCommands
+
+    tape = Tape(tmp_path / "traffic.bin")
+    tape.open(node="n2")
+    tape.say("SET a 1")
+    made = operations(tape.path, since=lambda t: t - MS, ahead_ms=1000, server=RecordedCommands())
+    invoke, done = made.operations
+    assert (invoke.time, done.time, done.node, done.how) == (MS, 2 * MS, "n2", None)
+    assert invoke.value == ["a", [("SET", "a", "1"), None, 1002, None]]
+    assert done.value == ["a", [("SET", "a", "1"), "OK", 1002, 1004]]
+
+
+def test_keys_that_were_used_together_are_one_group(tape):
+    tape.say("SET c 1")
+    tape.say("MSET a 1 b 2")
+    tape.say("RENAME b c")
+    tape.say("SET d 1")
+    assert [group for _, _, group, *_ in tape.pairs()] == ["c", "c", "c", "d"]
+
+
+def test_commands_of_a_pipeline_overlap(tape):
+    for n in range(3):
+        tape.ask(f"INCR k{n}")
+    for n in range(3):
+        tape.tell(b":%d\r\n" % n)
+    tape.say("INCR k0", b":9\r\n")
+    ops = list(tape.recording().operations)
+    lanes = 1, 1_000_001, 2_000_001  # of connection 1
+    assert [(op.type, op.process) for op in ops] == [
+        *(("invoke", n) for n in lanes), *(("ok", n) for n in lanes), ("invoke", 1), ("ok", 1)
+    ]  # fmt: skip
+    assert [op.value[1][1] for op in ops[3:6]] == [0, 1, 2]
+
+
+def test_commands_that_came_at_one_time_keep_their_order(tmp_path):
+    tape = Tape(tmp_path / "traffic.bin", 0)
+    tape.open()
+    for command in ("SET a 1", "FLUSHALL", "SET a 2", "GET a"):
+        tape.ask(command)
+    for reply in (b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", bulk(b"2")):
+        tape.tell(reply)
+    asked = [op.value[1][0][0] for op in tape.recording().operations if op.type == "invoke"]
+    assert asked == ["SET", "FLUSHALL", "SET", "GET"]
+
+
+def test_what_is_outstanding_when_the_connection_ends_may_have_happened(tape):
+    tape.ask("SET a 1")
+    tape.ask("GET a")
+    tape.ask("BLPOP q 0")
+    tape.close(by=frames.BY_SERVER)
+    tape.open(2)
+    tape.say("GET a", b"$-1\r\n", 2)
+    assert [(type, words[0]) for type, _, _, words, _ in tape.pairs()] == [
+        ("info", "SET"), ("fail", "GET"), ("info", "BLPOP"), ("ok", "GET")
+    ]  # fmt: skip
+
+
+def test_what_is_outstanding_at_the_end_of_the_file_may_have_happened(tape):
+    tape.ask("SET a 1")
+    assert [type for type, *_ in tape.pairs()] == ["info"]
+
+
+def test_an_answer_that_was_not_handed_on_was_executed_but_unheard(tape):
+    tape.say("SET a 1")
+    tape.ask("SET a 2")
+    tape.tell(b"+OK\r\n", heard=False)
+    tape.close()
+    done = [op for op in tape.recording().operations if op.type != "invoke"]
+    assert [(op.type, op.how) for op in done] == [("ok", None), ("ok", "unheard")]
+
+
+def test_a_key_of_another_database_is_another_key(tape):
+    tape.say("SET a 1")
+    tape.say("SELECT 1")
+    tape.say("SET a 2")
+    tape.say("SELECT 99", b"-ERR DB index is out of range\r\n")
+    tape.say("GET a", bulk(b"2"))
+    tape.say("MOVE a 0", b":1\r\n")
+    one, other = "a", (1, "a")
+    assert [(f, group) for _, f, group, *_ in tape.pairs()] == [
+        ("write", one), ("write", other), ("read", other), ("write", other), ("other", one)
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("reply", "type"),
+    [
+        (b"-MOVED 5 127.0.0.1:1\r\n", "fail"),
+        (b"-ASK 5 127.0.0.1:1\r\n", "fail"),
+        (b"-READONLY You can't write\r\n", "fail"),
+        (b"-ERR unknown command 'SET'\r\n", "fail"),
+        (b"-ERR Can't execute 'incr': only PING and so on\r\n", "fail"),
+        (b"-WRONGTYPE Operation\r\n", "ok"),
+        (b"-ERR value is not an integer\r\n", "ok"),
+        (b"-STRANGE it is\r\n", "info"),
+    ],
+)
+def test_errors_are_refusals_or_results(tape, reply, type):
+    tape.say("INCR a", reply)
+    ((found, _, _, _, seen),) = tape.pairs()
+    assert found == type
+    assert (seen is None) == (type != "ok")
+
+
+WRAPPED = b"-ERR Error running script (call to f_fd758d15): @user_script:1: %s\r\n"
+
+
+@pytest.mark.parametrize(
+    ("reply", "type", "code"),
+    [
+        (b"-out of stock\r\n", "ok", "out"),
+        (b"!12\r\nout of stock\r\n", "ok", "out"),
+        (WRAPPED % b"WRONGTYPE Operation against a key", "ok", "WRONGTYPE"),
+        (WRAPPED % b"@user_script: 1: -WRONGTYPE Operation", "ok", "WRONGTYPE"),
+        (WRAPPED % b"attempt to index a nil value", "ok", "ERR"),
+        (WRAPPED % b"-READONLY You can't write against a read only replica.", "info", None),
+        (b"-LOADING the cart is being filled\r\n", "info", None),
+    ],
+)
+def test_errors_of_scripts_have_the_code_that_the_script_gave(tape, reply, type, code):
+    tape.say("EVAL x 1 a", reply)
+    ((found, _, _, _, made),) = tape.pairs()
+    assert (found, made) == (type, code and (("error", code),))
+
+
+def test_a_transaction_is_one_operation_bound_to_its_watches(tape):
+    tape.say("WATCH a b")
+    tape.say("GET a", bulk(b"1"))
+    tape.say("MULTI")
+    for line in ("SET c 2", "PING", "GET a"):
+        tape.say(line, b"+QUEUED\r\n")
+    tape.say("EXEC", b"*3\r\n+OK\r\n+PONG\r\n$1\r\n1\r\n")
+    commands = (("SET", "c", "2"), ("GET", "a"))
+    assert tape.pairs() == [
+        ("ok", "read", "a", ("WATCH", "1", "a", "b"), "OK"),
+        ("ok", "read", "a", ("GET", "a"), "1"),
+        ("ok", "exec", "a", ("EXEC", ("1",), commands), ("OK", "1")),
+    ]
+
+
+def test_transactions_that_did_not_happen(tape):
+    tape.say("WATCH a")
+    tape.say("UNWATCH")
+    tape.say("WATCH a")
+    tape.say("MULTI")
+    tape.say("SET a 1", b"+QUEUED\r\n")
+    tape.say("EXEC", b"*-1\r\n")
+    tape.say("MULTI")
+    tape.say("SET a 2", b"+QUEUED\r\n")
+    tape.say("DISCARD")
+    tape.say("MULTI")
+    tape.say("SET a 3", b"-MOVED 1 x:1\r\n")
+    tape.say("GET a", b"+QUEUED\r\n")
+    tape.say("EXEC", b"-EXECABORT Transaction discarded\r\n")
+    tape.say("MULTI")
+    tape.say("SET a 4", b"+QUEUED\r\n")
+    tape.ask("EXEC")
+    found = [(type, words[1], words[2], reply) for type, f, _, words, reply in tape.pairs()
+             if f == "exec"]  # fmt: skip
+    assert found == [
+        ("ok", ("2",), (("SET", "a", "1"),), None),
+        ("fail", (), (("GET", "a"),), None),
+        ("info", (), (("SET", "a", "4"),), None),
+    ]
+
+
+def test_a_transaction_may_change_databases(tape):
+    """Databases are checked separately, so it is one operation in each."""
+    tape.say("MULTI")
+    for line in ("SELECT 1", "SET a 1"):
+        tape.say(line, b"+QUEUED\r\n")
+    tape.say("EXEC", b"*2\r\n+OK\r\n+OK\r\n")
+    tape.say("MULTI")
+    for line in ("SET a 1", "SELECT 0", "SET a 2"):
+        tape.say(line, b"+QUEUED\r\n")
+    tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
+    tape.say("GET a", bulk(b"2"))
+    assert [(f, group, reply) for _, f, group, _, reply in tape.pairs()] == [
+        ("exec", (1, "a"), ("OK",)), ("exec", (1, "a"), ("OK",)),
+        ("exec", "a", ("OK",)), ("read", "a", "2"),
+    ]  # fmt: skip
+
+
+def test_replies_of_a_transaction_that_are_too_few_are_given_to_no_command(tape):
+    tape.say("MULTI")
+    tape.say("SET a 1", b"+QUEUED\r\n")
+    tape.say("GET a", b"+QUEUED\r\n")
+    tape.say("EXEC", b"*1\r\n+OK\r\n")
+    assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [("other", ("a",))]
+
+
+def test_scripts_have_their_text_wherever_it_was_seen(tape):
+    text = "return redis.call('GET', KEYS[1])"
+    sha = hashlib.sha1(text.encode()).hexdigest()
+    tape.say(["EVALSHA", sha.upper(), "1", "a"], b"$-1\r\n")
+    tape.say(["EVALSHA", "f" * 40, "1", "a"], b"$-1\r\n")
+    tape.open(2)
+    tape.say(["SCRIPT", "LOAD", text], bulk(sha.encode()), 2)
+    tape.say(["EVAL", text, "1", "a"], b"$-1\r\n")
+    tape.say("MULTI")
+    tape.say(["EVAL_RO", text, "1", "a"], b"+QUEUED\r\n")
+    tape.say("EXEC", b"*1\r\n$-1\r\n")
+    script = ("EVALSHA", sha, "1", "a")
+    assert tape.pairs() == [
+        ("ok", "script", "a", script, None),
+        *[("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",))] * 2,  # once as a sweep
+        ("ok", "script", "a", script, None),
+        ("ok", "exec", "a", ("EXEC", (), (("EVALSHA_RO", sha, "1", "a"),)), (None,)),
+    ]
+    assert tape.recording().seen.scripts == {sha: text}
+
+
+def test_unknown_commands_change_the_keys_that_they_name(tape):
+    tape.say("SET a 1")
+    tape.say("SET b 1")
+    tape.say("JSON.MERGE new x a")
+    tape.say("MIGRATE host 6379 b 0 1000")
+    tape.say("JSON.SET b x", b"-ERR unknown command\r\n")
+    others = [(type, reply) for type, f, _, _, reply in tape.pairs() if f == "other"]
+    assert others == [("ok", ("new", "a")), ("ok", ("b",)), ("fail", ("b",))]
+
+
+def test_what_concerns_a_whole_database_concerns_each_group_once_between_its_operations(tape):
+    tape.say("SET a 1")
+    tape.say("SELECT 1")
+    tape.say("SET c 1")
+    for _ in range(5):
+        tape.say("FLUSHDB")
+    tape.say("SELECT 0")
+    tape.say("SET b 1")
+    tape.say("FLUSHALL")
+    tape.say("GET a", b"$-1\r\n")
+    found = [(words[0], group) for _, _, group, words, _ in tape.pairs() if "FLUSH" in words[0]]
+    assert found == [("FLUSHDB", (1, "c")), ("FLUSHALL", "a"), ("FLUSHALL", "b")]
+
+
+@pytest.mark.parametrize(
+    "reply", [b"*-1\r\n", b"_\r\n", b"-EXECABORT\r\n", b"*2\r\n+OK\r\n-ERR syntax error\r\n"]
+)
+def test_a_flush_that_the_server_did_not_execute_is_no_operation(tape, reply):
+    tape.say("SET a 1")
+    tape.say("FLUSHDB now", b"-ERR syntax error\r\n")
+    tape.say("MULTI")
+    tape.say("SET a 2", b"+QUEUED\r\n")
+    tape.say("FLUSHDB", b"+QUEUED\r\n")
+    tape.say("EXEC", reply)
+    tape.say("GET a", bulk(b"1"))
+    assert [words[0] for *_, words, _ in tape.pairs()] == ["SET", "EXEC", "GET"]
+
+
+def test_a_flush_between_commands_of_a_transaction_divides_it(tape):
+    for lines in (["SET a 1", "FLUSHDB", "SET b 1"], ["FLUSHDB", "SET a 1", "SET b 1"]):
+        tape.say("MULTI")
+        for line in lines:
+            tape.say(line, b"+QUEUED\r\n")
+        tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
+    found = [f for _, f, _, words, _ in tape.pairs() if words[0] == "EXEC"]
+    assert found == ["exec", "exec", "exec"]
+
+
+def test_sets_of_databases_may_be_exchanged(tape):
+    tape.say("SET a 1")
+    tape.say("SWAPDB 0 1")
+    tape.say("GET a", b"$-1\r\n")
+    assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [
+        ("write", "OK"), ("other", ("a",)), ("read", None)
+    ]  # fmt: skip
+
+
+def test_replies_of_resp3_are_as_in_resp2(tape):
+    tape.say("HELLO 3", b"%1\r\n$5\r\nproto\r\n:3\r\n")
+    tape.say("HGETALL h", b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
+    tape.tell(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nh\r\n")
+    tape.say("ZSCORE z m", b",1.5\r\n")
+    tape.say("ZRANGE z 0 -1 WITHSCORES", b"*1\r\n*2\r\n$1\r\nm\r\n,1.5\r\n")
+    tape.say("SMEMBERS s", b"~2\r\n$1\r\nb\r\n$1\r\na\r\n")
+    tape.say("GET a", b"_\r\n")
+    tape.say("XREAD STREAMS x 0", b"%1\r\n$1\r\nx\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n+a\r\n+b\r\n")
+    assert [reply for *_, reply in tape.pairs()] == [
+        ("f", "v"), "1.5", ("m", "1.5"), ("a", "b"), None, (("x", (("1-1", ("a", "b")),)),)
+    ]  # fmt: skip
+
+
+def test_messages_and_silence_do_not_shift_replies(tape):
+    tape.say("SUBSCRIBE c d", b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n")
+    tape.tell(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nd\r\n:2\r\n")
+    tape.tell(b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
+    tape.say("UNSUBSCRIBE", b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nc\r\n:1\r\n")
+    tape.tell(b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nd\r\n:0\r\n")
+    tape.say("GET a", bulk(b"1"))
+    tape.ask("CLIENT REPLY SKIP")
+    tape.ask("SET a 2")
+    tape.say("GET a", bulk(b"2"))
+    tape.ask("CLIENT REPLY OFF")
+    tape.ask("SET a 3")
+    tape.say("CLIENT REPLY ON")
+    tape.say("MONITOR")
+    tape.tell(b'+1339518083.1 [0 127.0.0.1:6] "GET" "a"\r\n')
+    tape.say("GET a", bulk(b"3"))
+    assert [(type, reply) for type, _, _, _, reply in tape.pairs()] == [
+        ("ok", "1"), ("info", None), ("ok", "2"), ("info", None), ("ok", "3")
+    ]  # fmt: skip
+
+
+def test_a_request_may_be_a_line(tape):
+    tape.add(frames.REQUEST, 1, b'set a "x\\x41\\n" \r\n')
+    tape.tell(b"+OK\r\n")
+    tape.add(frames.REQUEST, 1, b"\r\n")
+    tape.add(frames.REQUEST, 1, b"GET 'a'\r\n")
+    tape.tell(b"$3\r\nxA\n\r\n")
+    assert [(words, reply) for _, _, _, words, reply in tape.pairs()] == [
+        (("set", "a", "xA\n"), "OK"), (("GET", "a"), "xA\n")
+    ]  # fmt: skip
+
+
+def test_words_may_be_any_bytes(tape):
+    tape.say([b"SET", b"\xff", "ü"])
+    assert [words for _, _, _, words, _ in tape.pairs()] == [("SET", ("ÿ",), "ü")]
+    assert History(tape.recording().operations)[0].value[0] == "\\xff"
+
+
+def test_what_was_said_as_a_whole(tape):
+    tape.say("SET a 1")
+    tape.say("JSON.SET b x")
+    tape.say("PING", b"+PONG\r\n")
+    tape.open(2)
+    tape.say("GET a", bulk(b"1"), 2)
+    tape.open(3)
+    tape.add(frames.LOST, 3, b"what is said is no RESP")
+    tape.ask("SET c 1", 3)
+    tape.open(4)
+    tape.tell(b"+OK\r\n", 4)
+    assert tape.recording().seen == TrafficSeen(
+        connections=4, commands=4, idle=3, asked={"PING": 1}, written=2, unknown={"JSON.SET": 1},
+        lost={"what is said is no RESP": 1, "the server sent an unsolicited reply": 1},
+        whole=False,
+    )  # fmt: skip
+
+
+def roles(tape, *primaries, said=()):
+    """Return the node of each read, and its role, of which the invocation knows, too."""
+    recording = tape.recording(primaries=primaries, said=said)
+    pairs = [p for p in History(recording.operations).pairs() if p.invoke.f == "read"]
+    assert all((p.invoke.node is None) == (p.done.role is None) for p in pairs)
+    return [(p.done.node, p.done.role) for p in pairs]
+
+
+def test_reads_of_replicas_are_told_apart_where_the_application_asked_for_them(tape):
+    """A connection says READONLY, or leads to a node that was no primary then."""
+    tape.say("SET a 1")
+    for connection, node in ((2, "n1"), (3, "n2"), (4, "n2")):
+        tape.open(connection, node)
+        if connection < 4:
+            tape.say("READONLY", connection=connection)
+        tape.say("GET a", bulk(b"1"), connection)
+    assert roles(tape) == [("n1", "replica"), ("n2", "replica"), ("n2", None)]
+    changes = (0, "s1", "n1"), (0, "s2", "n3"), (5000 * MS, "s1", "n2")
+    assert roles(tape, *changes) == [("n1", None), ("n2", "replica"), ("n2", "replica")]
+    tape.time = 4900 * MS  # nobody may know yet who is the next one
+    tape.say("GET a", bulk(b"1"), 2)
+    tape.time = 7000 * MS
+    tape.open(5, "n2")
+    tape.say("GET a", bulk(b"1"), 5)
+    tape.say("GET a", bulk(b"1"))
+    assert roles(tape, *changes)[3:] == [("n1", "replica"), ("n2", None), ("n1", None)]
+
+
+@pytest.mark.parametrize("readonly", [True, False])
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["MULTI", "GET a", "EXEC"],
+        ["EVAL_RO x 1 a"],
+        ["EVAL x 1 a"],
+        ["PFCOUNT a"],
+        ["PFCOUNT b", "GET a"],
+        ["EVAL x 1 b", "GET a"],
+    ],
+)
+def test_whatever_replicas_execute_may_be_a_read_of_a_replica(tape, lines, readonly):
+    tape.say("SET a 1")
+    tape.open(2, "n2")
+    if readonly:
+        tape.say("READONLY", connection=2)
+    for line in lines:
+        tape.say(line, b"*1\r\n:1\r\n" if line == "EXEC" else b":1\r\n", 2)
+    pairs = History(list(tape.recording(primaries=[(0, "s1", "n1")]).operations)).pairs()
+    assert pairs[0].done.role is None
+    assert {p.done.role for p in pairs[1:]} == {"replica"}
+
+
+def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards(tape):
+    changes = (0, "s1", "n1"), (2000 * MS, "s1", "n2")
+    tape.time = 1500 * MS
+    tape.open(2, "n2")
+    tape.say("GET a", bulk(b"1"), 2)
+    tape.say("EVAL x 1 a", bulk(b"1"), 2)  # which may have written
+    tape.time = 2000 * MS
+    tape.say("GET a", bulk(b"1"), 2)
+    tape.say("EVAL x 1 a", bulk(b"1"), 2)
+    pairs = History(list(tape.recording(primaries=changes).operations)).pairs()
+    assert [(p.invoke.f, p.done.role) for p in pairs] == [
+        ("read", "replica"), ("other", None), ("read", None), ("script", None)
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("opened_ms", "then", "role"),
+    [(1500, "primary", None), (1500, "replica", "replica"), (1500, None, "replica"),
+     (2100, "primary", "replica")],
+)  # fmt: skip
+def test_who_comes_to_a_primary_just_before_it_is_replaced_reads_from_a_primary(
+    tape, opened_ms, then, role
+):
+    """One that is cut off goes on. Once it is replaced, Sentinels name it among the replicas."""
+    said = [
+        NodeRole(since=0, node="n2", role="primary"),
+        NodeRole(since=1700 * MS, node="n2", role=then),
+    ]
+    tape.time = opened_ms * MS
+    tape.open(2, "n2")
+    tape.say("GET a", bulk(b"1"), 2)
+    assert roles(tape, (0, "s1", "n2"), (2000 * MS, "s1", "n1"), said=said) == [("n2", role)]
+
+
+def test_nothing_is_told_after_a_connection_was_lost_as_it_may_have_written(tape):
+    tape.open(2)
+    tape.open(3)
+    tape.say("PSYNC ? -1", b"+FULLRESYNC\r\n", 3)
+    tape.add(frames.LOST, 3, b"it follows the server as a replica")
+    tape.say("SET a 1")
+    tape.ask("GET a")
+    tape.ask("INCR b")
+    tape.add(frames.LOST, 2, b"what is said is encrypted")
+    tape.tell(bulk(b"5"))
+    tape.tell(b":5\r\n")
+    tape.say("GET a", bulk(b"6"))
+    assert [(type, words[0]) for type, _, _, words, _ in tape.pairs()] == [
+        ("ok", "SET"), ("fail", "GET"), ("info", "INCR")
+    ]  # fmt: skip
+    assert tape.recording().seen.lost == {"what is said is encrypted": 1}
+
+
+def test_a_connection_that_is_refused_is_not_lost(tape):
+    tape.open(2)
+    tape.tell(b"-ERR max number of clients reached\r\n", 2)
+    tape.close(2, frames.BY_SERVER)
+    tape.say("SET a 1")
+    assert [type for type, *_ in tape.pairs()] == ["ok"]
+    assert tape.recording().seen.lost == {}
+
+
+@pytest.mark.parametrize(
+    ("script", "f"),
+    [
+        ("return redis.call('INCR', KEYS[1])", "script"),
+        ("return redis.call('GET', KEYS[1])", "other"),
+        ("return redis.pcall('INCR', KEYS[1])", "other"),  # it goes on if a replica refuses that
+    ],
+)
+def test_a_script_that_begins_with_a_write_was_executed_by_a_primary(tape, script, f):
+    """Else all that such an application does right after a failover would be left out."""
+    tape.time = 1500 * MS
+    tape.open(2, "n2")
+    tape.say(["EVAL", script, "1", "a"], b":1\r\n", 2)
+    changes = (0, "s1", "n1"), (2000 * MS, "s1", "n2")
+    pairs = History(list(tape.recording(primaries=changes).operations)).pairs()
+    assert [(p.invoke.f, p.done.role) for p in pairs] == [(f, None)]

@@ -1,0 +1,102 @@
+"""What replicas answer an application: anything old is right, and nothing that was never sent."""
+
+import pytest
+
+from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.test_judged import QUEUED, checked
+
+LONG = "é" * 200
+ONE = b":1\r\n"
+
+
+def array(*values):
+    return b"*%d\r\n" % len(values) + b"".join(bulk(value.encode()) for value in values)
+
+
+def begun(path):
+    tape = Tape(path / "traffic.bin")
+    tape.open()
+    tape.open(2, "n2")
+    tape.say("READONLY", connection=2)
+    return tape
+
+
+def judged(tape, **named):
+    return checked(tape, **named)["replica-values"]
+
+
+@pytest.mark.parametrize(
+    ("write", "answer", "read", "right", "wrong"),
+    [
+        ("SET a 1", b"+OK\r\n", "GET a", bulk(b"1"), bulk(b"2")),
+        ("set a é", b"+OK\r\n", "get a", bulk("é".encode()), bulk(b"e")),
+        (f"SET a {LONG}", b"+OK\r\n", "GET a", bulk(LONG.encode()), bulk(LONG[1:].encode())),
+        ("MSET a 1 b 2", b"+OK\r\n", "MGET a b", array("1", "2"), array("2", "1")),
+        ("HSET a f v", ONE, "HGETALL a", array("f", "v"), array("f", "w")),
+        ("RPUSH a x", ONE, "LRANGE a 0 -1", array("x"), array("x", "y")),
+        ("SADD a x", ONE, "SMEMBERS a", array("x"), array("y")),
+        ("ZADD a 1.50 x", ONE, "ZRANGE a 0 -1 WITHSCORES", array("x", "1.5"), array("y", "1.5")),
+    ],
+    ids=lambda given: given[:10] if isinstance(given, str) else "",
+)
+def test_an_old_value_is_right_and_another_is_not(tmp_path, write, answer, read, right, wrong):
+    tape = begun(tmp_path)
+    tape.say(write, answer)
+    tape.say("DEL a", ONE)
+    tape.say(read, right, 2)
+    verdict = judged(tape)
+    assert (verdict.valid, verdict.judged) == (True, True)
+    tape.say(read, wrong, 2)
+    verdict = judged(tape)
+    assert verdict.valid is False
+    assert "at n2" in verdict.why
+    assert "no recorded command had written that value" in verdict.why
+
+
+def test_a_value_that_was_written_later_or_refused_is_wrong(tmp_path):
+    tape = begun(tmp_path)
+    tape.say("SET a 1", b"-OOM command not allowed\r\n")
+    tape.say("GET a", bulk(b"1"), 2)
+    tape.say("SET a 1")
+    assert judged(tape).valid is False
+
+
+def test_a_write_without_an_answer_may_be_seen(tmp_path):
+    tape = begun(tmp_path)
+    tape.ask("SET a 1")
+    tape.close()
+    tape.say("GET a", bulk(b"1"), 2)
+    assert judged(tape).valid is True
+
+
+@pytest.mark.parametrize("together", [False, True])
+@pytest.mark.parametrize(
+    "write",
+    [
+        "INCRBY a 7",
+        "APPEND a 7",
+        "RENAMENX b a",
+        "COPY b a",
+        "EVAL x 0",
+        "FCALL f 0",
+        "JSON.SET a",
+    ],
+)
+def test_what_a_server_may_have_made_is_not_judged(tmp_path, write, together):
+    tape = begun(tmp_path)
+    if together:
+        tape.say("MULTI")
+        tape.say(write, QUEUED)
+        tape.say("EXEC", b"*1\r\n" + ONE)
+    else:
+        tape.say(write, ONE)
+    tape.say("GET a", bulk(b"7 and more"), 2)
+    verdict = judged(tape)
+    assert (verdict.valid, verdict.judged) == (True, False)
+
+
+def test_servers_that_were_not_empty_may_show_anything(tmp_path):
+    tape = begun(tmp_path)
+    tape.say("GET a", bulk(b"old"), 2)
+    assert judged(tape).valid is False
+    assert judged(tape, empty=False).judged is False

@@ -1,0 +1,318 @@
+"""Scripts and functions from frames and MONITOR output to verdicts."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+
+import pytest
+
+from harness.history import events
+from harness.history.files import encode as encode_op
+from harness.history.operations import History
+from harness.history.script_events import as_sent, decoded_call
+from harness.redis.application.checking.operations import by_database
+from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.unnamed_keys import widen
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.monitor import Monitor
+from harness.redis.application.recording.shortening import shorten
+from targets.engine.commands import COMMANDS
+from targets.engine.execution import Call
+from targets.engine.lua import functions
+from targets.engine.models.recorded import RecordedCommands
+from targets.engine.protocol import Context
+from targets.engine.resp import Error, encode
+from targets.engine.state import State
+from targets.engine.table import merged
+from tests.redis.application.recording.conversation import MS, Tape
+from tests.redis.application.recording.test_judged import checked
+from tests.support.exploration import amount
+
+LIBRARY = """#!lua name=shop
+local step = %d
+redis.register_function('order', function(keys)
+  return redis.call('INCRBY', keys[1] .. ':count', step)
+end)"""
+COUNTING = """#!lua name=counting
+local calls = 0
+redis.register_function('next', function(keys)
+  calls = calls + redis.call('EXISTS', keys[1]) + 1
+  return redis.call('SET', keys[1], calls)
+end)"""
+STAMP = "redis.call('SET', 'at:' .. redis.call('TIME')[2], ARGV[1]) return redis.call('INCR', 'n')"
+DOUBLE = "redis.call('SET', KEYS[1], 2 * (redis.call('GET', KEYS[1]) or 1))"
+
+
+class Traced(Call):
+    """Executes a command, and notes what its script executes."""
+
+    def run(self, command):
+        if command[0] in self.denied:
+            return Error("ERR ACL failure in script")
+        if self.in_script:
+            self.trace.append(command)
+        return super().run(command)
+
+
+class Server:
+    """A correct server whose commands go to a tape, and to the output of MONITOR."""
+
+    def __init__(self, folder, *, observed=True):
+        self.tape, self.state, self.observed = Tape(folder / "traffic.bin"), State(), observed
+        self._lines, self.denied = [], ()
+        self.tape.open()
+        self.tape.add(frames.PORT, 1, b"7")
+        self("SET", "plain", "1")
+        self("GET", "plain")
+
+    def unrecorded(self, *words):
+        context = Context(self.tape.time // MS, random.Random(self.tape.time))
+        call = Traced(self.state, merged([COMMANDS, functions.COMMANDS]), context)
+        call.trace, call.denied = [], self.denied
+        return call.run(_bytes(words)), call.trace
+
+    def __call__(self, *words):
+        self.tape.ask(list(_bytes(words)))
+        reply, trace = self.unrecorded(*words)
+        self._show("127.0.0.1:7", _bytes(words))
+        for command in trace:
+            self._show("lua", command)
+        self.tape.tell(encode(reply, 2))
+        return reply
+
+    def unanswered(self, *commands, durable):
+        """Execute commands on a second connection, which ends before any reply."""
+        self.tape.open(2)
+        self.tape.add(frames.PORT, 2, b"8")
+        for words in commands:
+            self.tape.ask(list(_bytes(words)), 2)
+        state, self.state = self.state, self.state if durable else State()
+        for words in commands:
+            self._show("127.0.0.1:8", _bytes(words))
+            for command in self.unrecorded(*words)[1] if len(words) > 1 else ():
+                self._show("lua", command)
+        self.state = state
+        self.tape.add(frames.CLOSED, 2, frames.BY_SERVER)
+
+    def _show(self, origin, command, later_ns=MS // 2):
+        quoted = " ".join(json.dumps(word.decode()) for word in command)
+        time = (self.tape.time + later_ns) / 1e9
+        self._lines.append(f"+{time:.6f} [0 {origin}] {quoted}\r\n".encode())
+
+    def read_all(self, keys):
+        for key in keys:
+            kind = self("TYPE", key)
+            self(
+                *{b"set": ("SMEMBERS", key), b"list": ("LRANGE", key, 0, -1)}.get(
+                    kind, ("GET", key)
+                )
+            )
+
+    def monitor(self):
+        self._show("127.0.0.1:9", [b"PING"], MS)
+        return Monitor({"n1": io.BytesIO(b"".join(self._lines))}, 0) if self.observed else None
+
+    def verdicts(self):
+        found = checked(self.tape, monitor=self.monitor)
+        return {found[name].valid for name in ("kept-writes", "linearizable", "judged-keys")}
+
+
+def _bytes(words):
+    return tuple(word if isinstance(word, bytes) else str(word).encode() for word in words)
+
+
+@pytest.mark.parametrize("lost", [None, b"n", b"at:"])
+def test_a_trace_makes_writes_after_the_time_exact(tmp_path, lost):
+    server = Server(tmp_path)
+    server("EVAL", STAMP, 0, "v")
+    keys = list(server.state)
+    for key in keys if lost else ():
+        if key.startswith(lost):
+            server.state.drop(key)
+    server.read_all(keys)
+    assert (False in server.verdicts()) if lost else server.verdicts() == {True}
+
+
+@pytest.mark.parametrize("lost", [False, True])
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_an_unanswered_script_affects_only_the_keys_of_its_trace(
+    tmp_path, in_transaction, durable, lost
+):
+    server, call = Server(tmp_path), ("EVAL", STAMP, 0, "v")
+    server("EVAL", STAMP, 0, "first")
+    server.unanswered(*[("MULTI",), call, ("EXEC",)] if in_transaction else [call], durable=durable)
+    keys = list(server.state)
+    if lost:
+        server.state.drop(b"plain")
+    server.read_all(keys)
+    assert (False in server.verdicts()) if lost else server.verdicts() == {True}
+
+
+@pytest.mark.parametrize("error", ["BUSY try later", "NOPERM not yours", "ERR unknown command"])
+def test_a_script_that_wrote_was_not_refused_whatever_its_error(tmp_path, error):
+    server = Server(tmp_path)
+    server("EVAL", "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}", 1, "plain", error)
+    server("GET", "plain")
+    assert server.verdicts() == {True}
+
+
+@pytest.mark.parametrize(
+    ("denied", "observed"),
+    [
+        ("redis.call('INCR', KEYS[1])", False),
+        ("redis.call('INCR', KEYS[1])", True),
+        ("redis.pcall('INCR', KEYS[1])", True),
+        ("pcall(function() redis.call('INCR', KEYS[1]) end)", True),
+    ],
+)
+def test_the_server_may_refuse_a_command_of_a_script(tmp_path, denied, observed):
+    server, append = Server(tmp_path, observed=observed), "redis.call('APPEND', KEYS[1], v)"
+    server.denied = [b"INCR"]
+    server("EVAL", f"local v = redis.call('GET', KEYS[1]) {append} {denied} {append}", 1, "plain")
+    server("GET", "plain")
+    assert server.verdicts() == {True} if observed else False not in server.verdicts()
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_an_unanswered_script_without_a_trace_matters_only_if_a_reply_needs_it(tmp_path, lost):
+    server = Server(tmp_path, observed=False)
+    server.unanswered(("EVAL", STAMP, 0, "v"), durable=False)
+    server("SET", "later", "1")
+    if lost:
+        server.state.drop(b"later")
+    server.read_all([b"plain", b"later"])
+    found = checked(server.tape)
+    assert bool(found["judged-keys"].evidence["unchecked"]) is lost
+    assert False not in {verdict.valid for verdict in found.values()}
+
+
+def test_the_final_read_gets_the_keys_of_traces(tmp_path):
+    server, asked = Server(tmp_path), []
+    server("EVAL", STAMP, 1, "unused", "v")
+    server.tape.recording(monitor=server.monitor, last=lambda keys, _: asked.extend(keys) or ())
+    assert {key for _, key in asked} == set(server.state)
+
+
+@pytest.mark.parametrize("observed", [False, True])
+def test_a_loss_is_noticed_although_a_script_overwrites_the_key(tmp_path, observed):
+    server = Server(tmp_path, observed=observed)
+    server("EVAL", DOUBLE, 1, "k")
+    server.state.drop(b"k")
+    server("EVAL", DOUBLE, 1, "k")
+    server("GET", "k")
+    assert False in server.verdicts()
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_a_traced_count_may_cache_its_result_in_the_hyperloglog(tmp_path, cached):
+    server = Server(tmp_path)
+    server("PFADD", "visitors", "a", "b")
+    before = server.state.values[b"visitors"]
+    server("EVAL", "return redis.call('PFCOUNT', KEYS[1])", 1, "visitors")
+    assert server.state.values[b"visitors"] != before
+    if not cached:
+        server.state.put(b"visitors", before)
+    server("GET", "visitors")
+    assert False not in server.verdicts()
+
+
+def test_a_trace_shows_which_listed_keys_a_script_deleted(tmp_path):
+    server = Server(tmp_path)
+    server("EVAL", "for _, k in ipairs(redis.call('KEYS', 'p*')) do redis.call('DEL', k) end", 0)
+    server.unrecorded("SET", "plain", "1")
+    server("GET", "plain")
+    assert False in server.verdicts()
+
+
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_function_runs_the_code_that_was_loaded_last(tmp_path, observed, lost):
+    server = Server(tmp_path, observed=observed)
+    for step in (1, 10):
+        server("FUNCTION", "LOAD", "REPLACE", LIBRARY % step)
+        server("FCALL", "order", 1, "orders")
+    if lost:
+        server.unrecorded("SET", "orders:count", 1)
+    server("GET", "orders:count")
+    server("FUNCTION", "LIST", "WITHCODE")
+    assert (False in server.verdicts()) if lost else server.verdicts() == {True}
+
+
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize("recorded", [False, True])
+def test_unseen_and_stateful_functions_cause_no_false_positive(tmp_path, observed, recorded):
+    server = Server(tmp_path, observed=observed)
+    (server if recorded else server.unrecorded)("FUNCTION", "LOAD", COUNTING)
+    server.unrecorded("FUNCTION", "LOAD", LIBRARY % 1)
+    for _ in range(3):
+        server("FCALL", "next", 1, "k")
+        server("GET", "k")
+    server("FCALL", "order", 1, "orders")
+    server("GET", "orders:count")
+    server("FUNCTION", "LIST", "WITHCODE")
+    assert server.verdicts() == ({True} if observed else {True, "unknown"})
+
+
+@pytest.mark.parametrize("lost", [False, True])
+@pytest.mark.parametrize(
+    "change", [("LOAD", "REPLACE", LIBRARY % 2), ("DELETE", "shop"), ("FLUSH",)]
+)
+def test_a_lost_change_of_the_libraries_is_reported(tmp_path, change, lost):
+    server = Server(tmp_path)
+    server("FUNCTION", "LOAD", LIBRARY % 1)
+    server("FUNCTION", *change)
+    server("FLUSHALL")
+    if lost:
+        server.unrecorded("FUNCTION", "LOAD", "REPLACE", LIBRARY % 1)
+    server("FUNCTION", "LIST", "WITHCODE")
+    assert checked(server.tape)["kept-writes"].valid is not lost
+
+
+def test_long_values_leave_traces_and_their_keys_are_still_known_to_have_changed(tmp_path):
+    server, path = Server(tmp_path), tmp_path / "history.jsonl"
+    server("EVAL", STAMP, 0, "secret" * 50)
+    recording = server.tape.recording(monitor=server.monitor)
+    ops = [*recording.operations, *events.operations(recording.seen, None, 0, server.tape.time)]
+    path.write_bytes(b"".join(encode_op(op) + b"\n" for op in ops))
+    shorten(path, RecordedCommands())
+    assert "secret" * 10 not in path.read_text()
+    *_, script, _, seen = map(json.loads, path.read_text().splitlines())
+    words, changed = script["value"][1][:2]
+    assert {key.encode() for key in changed} == set(server.state) - {b"plain"}
+    assert decoded_call(seen["value"]["scripts"]["#0"]).shortened == [1]
+    assert as_sent(words)[1] + "#0" == words[1]
+
+
+VALUES = [
+    "redis.call('SMEMBERS', 's')[1]", "redis.call('TIME')[2]", "math.random(3)", "ARGV[1]",
+    "redis.call('GET', KEYS[1])", "redis.call('SPOP', 's')", "redis.call('LPOP', 'l')",
+    "redis.call('LLEN', 'l') / 3", "#redis.call('KEYS', '*')", "next({a = 1, b = 2})",
+]  # fmt: skip
+WRITES = [
+    "redis.call('SET', KEYS[1], v)", "redis.call('SET', 'k' .. v, 1)", "redis.call('SADD', 's', v)",
+    "redis.call('RPUSH', 'l', v)", "if v == '1' then redis.call('DEL', KEYS[1], 'l') end",
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("observed", [False, True])
+@pytest.mark.parametrize("seed", range(amount(10)))
+def test_random_scripts_never_contradict_the_model(tmp_path, seed, observed):
+    rng, server = random.Random(seed), Server(tmp_path, observed=observed)
+    for _ in range(8):
+        steps = (f"v = tostring({rng.choice(VALUES)}) {rng.choice(WRITES)}" for _ in range(2))
+        server("EVAL", f"local v {' '.join(steps)} return v", 1, rng.choice("ab"), rng.randrange(3))
+        server.read_all(rng.sample(["a", "b", "l", "s", *server.state], 3))
+    recording, model = server.tape.recording(monitor=server.monitor), RecordedCommands()
+    model.learn(recording.seen.scripts)
+    history = History()
+    for op in recording.operations:
+        op.index = len(history)
+        history.append(op)
+    operations = by_database(history.pairs(), model)["0"]
+    widen(operations, model, ())
+    replay = Replay(model, model.keyspace())
+    replay.run(operations)
+    assert not replay.unexplained

@@ -1,0 +1,222 @@
+"""No lost write passes silently, whichever command made it.
+
+One real failover loses one acknowledged execution of every write command that the server lists, and
+the application never reads the keys again. Set HARNESS_REDIS_SERVER to test another binary, and
+pass `-s` to see the counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Literal, get_args
+
+import pytest
+import redis
+
+from harness import pipeline
+from harness.checkers.verdict import UNKNOWN
+from harness.environments.ports import LOOPBACK
+from harness.history.files import read_history
+from harness.history.record import Plan
+from harness.history.recorded import Recorded
+from harness.redis.application.running.phase import apply, environment_of
+from harness.redis.application.running.traffic import recorded
+from harness.results import Run
+from harness.running.context import RunContext
+from harness.running.phases import APPLICATION
+from harness.running.resolving import workload_of
+from harness.spec import Spec
+from harness.testing.attended import Attended
+from tests.conftest import server
+from tests.redis.application.write_examples import (
+    DATABASES,
+    EXAMPLES,
+    RESTORED_LIBRARY,
+    WITHOUT_EXAMPLE,
+)
+from tests.support.external_servers import Servers
+
+pytestmark = pytest.mark.real
+
+Outcome = Literal["lost", "not checkable", "passed"]
+OUTCOMES = get_args(Outcome)
+MAX_NOT_CHECKABLE = 0.05
+# FLUSHALL overwrites the other lost writes, and all libraries count as one key, so these commands
+# need failovers of their own.
+SEPARATE = (("FLUSHALL", "FUNCTION|FLUSH"), ("FUNCTION|DELETE",), ("FUNCTION|RESTORE",))
+
+
+class Client:
+    """A connection that returns replies as they are, and never retries."""
+
+    def __init__(self, port: int) -> None:
+        self._connection = redis.Connection(LOOPBACK, port, socket_timeout=120, protocol=2)
+
+    def __call__(self, *command: Any) -> Any:
+        self._connection.send_command(*command)
+        return self._connection.read_response()
+
+    def close(self) -> None:
+        self._connection.disconnect()
+
+
+class Examples:
+    """The examples for one server binary.
+
+    Attributes:
+        names: The write commands that the server has.
+    """
+
+    def __init__(self, binary: Path, port: int) -> None:
+        """`port`: of an auxiliary server of that binary, which is also the target of MIGRATE."""
+        self.binary = binary
+        with contextlib.closing(Client(port)) as client:
+            commands = client("COMMAND")
+            client("SET", "dumped", "x")
+            client("FUNCTION", "LOAD", *shlex.split(RESTORED_LIBRARY))
+            self._values = {
+                "DUMPED": client("DUMP", "dumped"),
+                "LIBRARIES": client("FUNCTION", "DUMP"),
+                "PORT": port,
+            }
+        commands += [subcommand for command in commands for subcommand in command[9]]
+        writes = {command[0].decode().upper() for command in commands if b"write" in command[2]}
+        self.names = sorted((writes | {"EVAL", "EVALSHA", "FCALL"}) - WITHOUT_EXAMPLE.keys())
+
+    def send(self, client: Client, names: Sequence[str], part: slice) -> None:
+        """Send some commands of each example."""
+        for name in names:
+            values = {**self._values, "K": key_of(name), "S": f"{key_of(name)}:second"}
+            client("SELECT", DATABASES.get(name, 0))
+            for command in EXAMPLES[name].split(";")[part]:
+                client(*(values.get(word, word) for word in shlex.split(command)))
+
+
+def key_of(name: str) -> str:
+    return "(functions)" if name.startswith("FUNCTION") else f"<{name}>"
+
+
+@pytest.fixture(scope="module")
+def examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Examples]:
+    binary = Path(os.environ.get("HARNESS_REDIS_SERVER") or server("redis-7.0"))
+    with contextlib.closing(Servers(tmp_path_factory.mktemp("auxiliary"), binary)) as servers:
+        servers.start(port := servers.ports.take())
+        yield Examples(binary, port)
+
+
+def fail_over(
+    examples: Examples, names: Sequence[str], folder: Path, *, lossy: bool = True
+) -> Recorded:
+    """Run some examples and a failover, which loses the last command of each if it is `lossy`."""
+
+    def replicate(client: Client) -> None:
+        client("SET", "replicated", 1)  # WAIT covers only writes that were replicated at all
+        assert client("WAIT", 1, 100_000) == 1
+
+    async def application(run: RunContext) -> None:
+        env = environment_of(run)
+        async with recorded(run, env):
+            database = Attended(run, env)
+            with contextlib.closing(Client(env.public_address("n1")[1])) as client:
+                await asyncio.to_thread(examples.send, client, names, slice(-1))
+                await asyncio.to_thread(replicate, client)
+                if lossy:
+                    await database.inject("partition n2", {}, None)
+                await asyncio.to_thread(examples.send, client, names, slice(-1, None))
+                if not lossy:
+                    await asyncio.to_thread(replicate, client)
+            await database.inject("failover", {}, None)
+            await database.heal()
+            database.record()
+
+    spec = Spec(target="redis", binary=str(examples.binary), nodes=2, workload="application")
+    phases = [application if phase is apply else phase for phase in APPLICATION]
+    pipeline.execute(spec, run := Run(folder), plan=Plan(), phases=phases)
+    return Recorded(read_history(run.history)[0], run.read_record())
+
+
+def reported(recorded: Recorded, names: Sequence[str]) -> dict[str, Outcome]:
+    """Check a history, and return how it reports the write of each example."""
+    assert recorded.record is not None
+    checks = workload_of(recorded.record).claims()
+    losses, coverage = (checks[name].check(recorded) for name in ("kept-writes", "judged-keys"))
+    lost = losses.evidence.get("lost_commands", [])
+    unchecked = [each for each in coverage.evidence["unchecked"] if each["at_risk"]]
+    assert losses.valid is False or not lost
+    assert coverage.valid == UNKNOWN or not unchecked
+
+    def has(entries: Sequence[Any], name: str) -> bool:
+        command = "EVALSHA" if name == "EVAL" else name.partition("|")[0]
+        return any(each["command"] == command and key_of(name) in each["keys"] for each in entries)
+
+    return {
+        name: "lost" if has(lost, name) else "not checkable" if has(unchecked, name) else "passed"
+        for name in names
+    }
+
+
+class OneExample(Recorded):
+    """The part of a history that concerns one example.
+
+    In the whole history, one key proves that the failover lost writes, and the checker infers the
+    rest. Here the example's own final read must show the loss.
+    """
+
+    def __init__(self, whole: Recorded, name: str) -> None:
+        super().__init__(whole.history, whole.record)
+        self.events = whole.events
+        self.pairs = [pair for pair in whole.pairs if key_of(name) in str(pair.invoke.value[0])]
+
+
+def lose(examples: Examples, names: Sequence[str], folder: Path) -> dict[str, Outcome]:
+    """Lose the writes of some examples in one failover; return the worse of each example's outcomes
+    in the whole history and alone."""
+    recorded = fail_over(examples, names, folder)
+    together = reported(recorded, names)
+    alone = {name: reported(OneExample(recorded, name), [name])[name] for name in names}
+    return {name: max(together[name], alone[name], key=OUTCOMES.index) for name in names}
+
+
+def assert_reported(outcomes: Mapping[str, Outcome]) -> None:
+    by_outcome = {each: [name for name in outcomes if outcomes[name] == each] for each in OUTCOMES}
+    lost, not_checkable, passed = by_outcome.values()
+    print(f"{len(lost)} lost, not checkable: {not_checkable}, passed: {passed}")
+    assert not passed
+    assert len(not_checkable) <= MAX_NOT_CHECKABLE * len(outcomes), not_checkable
+
+
+def main_examples(examples: Examples) -> list[str]:
+    return [name for name in examples.names if not any(name in each for each in SEPARATE)]
+
+
+def test_every_write_command_has_an_example(examples: Examples) -> None:
+    assert set(examples.names) <= EXAMPLES.keys()
+
+
+def test_the_loss_of_any_write_is_reported(examples: Examples, tmp_path: Path) -> None:
+    assert_reported(lose(examples, main_examples(examples), tmp_path / "run"))
+
+
+@pytest.mark.soak
+def test_including_the_writes_that_need_their_own_failover(
+    examples: Examples, tmp_path: Path
+) -> None:
+    outcomes: dict[str, Outcome] = {}
+    for number, names in enumerate((main_examples(examples), *SEPARATE)):
+        outcomes |= lose(examples, names, tmp_path / str(number))
+    assert sorted(outcomes) == examples.names
+    assert_reported(outcomes)
+
+
+@pytest.mark.soak
+def test_a_lossless_failover_is_not_invalid(examples: Examples, tmp_path: Path) -> None:
+    recorded = fail_over(examples, main_examples(examples), tmp_path / "run", lossy=False)
+    outcomes = reported(recorded, main_examples(examples))
+    assert "lost" not in outcomes.values()
+    assert outcomes["XGROUP|DELCONSUMER"] == "passed"
+    assert pipeline.judge(Run(tmp_path / "run")).results.valid is not False

@@ -1,0 +1,318 @@
+"""Dialogues that are written by hand: what one server can say, and what it can't."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+import pytest
+
+from harness.checkers.durability.commit_time import EARLY, SlowSyncs
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.environments.protocol import EnvironmentInfo
+from harness.history import History, Op, events
+from harness.history.dialogues import HANG_UP, REFUSED, Heard, Step, Transcript
+from harness.history.events import FaultBegan, FaultEnded
+from harness.history.recorded import Recorded
+from harness.redis.checkers.dialogues import OUTLIVED, WRONG, ExplainedDialogues
+from harness.redis.workloads.command_server import model_of
+from tests.support.claims import MS, record
+
+BEGIN, TOOK = 1000 * MS, 1000 * MS
+SLOW = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
+CUT = FaultBegan(fault="partition", did={})
+MOVE = FaultBegan(fault="move-slots", did={})
+_STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
+
+
+def reply_of(text: str | None) -> Any:
+    """`!CODE`: an error; `[a,b]`: an array; `<a;b>`: the replies of a transaction."""
+    if text is None or text == "nil":
+        return None
+    if text[0] == "<":
+        return {"of": [reply_of(each) for each in text[1:-1].split(";")]}
+    if text[0] == "[":
+        return [reply_of(each) for each in text[1:-1].split(",")]
+    if text[0] == "!":
+        return [["error", text[1:]]]
+    return int(text[1:]) if text[0] == ":" else text
+
+
+def dialogue(number: int, text: str, **more: Any) -> list[Op]:
+    """Each line: the connection, from and until when in ms, the command, and its reply."""
+    steps, heard = [], []
+    for line in text.strip().splitlines():
+        name, sent, answered, words, reply = _STEP.fullmatch(line.strip()).groups()
+        script = "declared" if words.startswith("EVAL ") else ""
+        said = [words] if words == HANG_UP else words.removeprefix("EVAL ").split()
+        steps.append(Step(name, [said], script=script))
+        heard.append(Heard(int(sent) * 1000, int(answered) * 1000 if answered else None,
+                           reply_of(reply)))  # fmt: skip
+    nodes = {step.line: "n1" for step in steps}
+    transcript = Transcript(heard=heard, nodes=nodes, began_ms=10**12, took=TOOK // 1000, **more)
+    asked, told = (msgspec.json.decode(msgspec.json.encode(each)) for each in (steps, transcript))
+    return [
+        Op(0, BEGIN, "invoke", number, "dialogue", [number, asked]),
+        Op(0, BEGIN + TOOK, "ok", number, "dialogue", [number, told], node="n1"),
+    ]
+
+
+def judged(
+    *texts: str,
+    fault: FaultBegan | None = None,
+    fault_at: int = 0,
+    logged: bool = True,
+    server: str = "memorydb_py",
+    simulated: bool = False,
+    closes: bool = False,
+    **more,
+) -> Verdict:
+    ops = [op for number, text in enumerate(texts) for op in dialogue(number, text, **more)]
+    if fault is not None:
+        ops += events.operations(fault, None, 0, fault_at)
+        ops += events.operations(FaultEnded(fault=fault.fault), None, 0, 3 * TOOK)
+    ops += events.operations(events.Ended(), None, 0, 4 * TOOK)
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    claim = ExplainedDialogues(model_of(server), logged=logged, closes=closes)
+    run = record(clock_error_ms=1)
+    if simulated:
+        environment = EnvironmentInfo(environment="simulated", simulated=True)
+        run = msgspec.structs.replace(run, environment=environment)
+    return claim.check(Recorded(History(ops), run))
+
+
+def kinds(verdict: Verdict) -> list[str]:
+    return list(verdict.evidence.get("violations", ()))
+
+
+WATCHED = """
+    a 0-1 SET k 1 PX 100 => OK
+    b 2-3 WATCH k => OK
+    {}
+    b 20-21 MULTI => OK
+    b 20-21 GET other => QUEUED
+    b {}
+"""
+DONE, NIL = "20-21 EXEC => <nil>", "20-21 EXEC => nil"
+# A dialogue, and replies with which it is right and wrong.
+CASES = {
+    "a stale read": ("a 0-1 SET k 1 => OK\nb 2-3 GET k => {}", ["1"], ["nil", "2"]),
+    "a read during a write": ("a 0-9 SET k 1 => OK\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
+    "a pipeline keeps its order": ("a 0-9 SET k 1 => OK\na 0-9 GET k => {}", ["1"], ["nil"]),
+    "a write without a reply": (
+        "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => 1\nb 4-5 GET k => {}", ["1"], ["nil"]),
+    "it may never happen": (
+        "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
+    "what is refused is not done": (
+        f"a 0-1 SET l 1 => OK\nx 0-1 SET k 1 => !{REFUSED}\nb 2-3 GET k => {{}}", ["nil"], ["1"]),
+    "a stranger refuses or knows": (
+        "a 0-1 SET k 1 => OK\nx 2-3 EVAL GET k => <{}>", [f"!{REFUSED}", "1"], ["nil"]),
+    "a replica is behind, but never goes back": (
+        "a 0-1 SET k 1 => OK\na 2-3 SET k 2 => OK\nr 4-5 GET k => 1\nr 6-7 GET k => {}",
+        ["1", "2"], ["nil"]),
+    "a watched key changes": (WATCHED.format("a 4-5 APPEND k x => :2", "{}"), [NIL], [DONE]),
+    "it does not": (WATCHED.format("a 4-5 GET k => 1", "{}"), [DONE], [NIL]),
+    "a write that changes nothing": (
+        WATCHED.format("a 4-5 SETNX k 2 => :0", "{}"), [DONE, NIL], []),
+    "it expires": (
+        WATCHED.format("a 4-5 GET k => 1", "{}"), ["150-151 EXEC => nil"],
+        ["150-151 EXEC => <nil>"]),
+    "a command that was not queued": (
+        "b 0-1 SET l 1 => OK\na 0-1 MULTI => OK\na 0-1 GET => !ERR\n"
+        "a 0-1 GET k => QUEUED\na 0-1 EXEC => {}",
+        ["!EXECABORT"], ["<nil>"]),
+    "a transaction is whole": (
+        """a 0-9 MULTI => OK\na 0-9 SET k 1 => QUEUED\na 0-9 SET l 1 => QUEUED
+        a 0-9 EXEC => <OK;OK>\nb 2-3 MGET k l => {}""", ["[1,1]", "[nil,nil]"], ["[1,nil]"]),
+    "who waits is woken": (
+        "b {}\na 10-11 RPUSH l w => :1", ["0-11 BLPOP k l 0.1 => [l,w]"],
+        ["0-100 BLPOP k l 0.1 => nil"]),
+    "and waits for its time": ("a 0-1 SET l 1 => OK\nb 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
+    "by the key that was written first": (
+        """b 0-11 BLPOP k l 0.1 => {}\na 9-11 MULTI => OK\na 9-11 RPUSH l w => QUEUED
+        a 9-11 RPUSH k v => QUEUED\na 9-11 EXEC => <:1;:1>""", ["[l,w]", "[k,v]"], ["[l,v]"]),
+    "a key lives for its time": (
+        "a 0-1 SET k 1 PX 100 => OK\nb {}",
+        ["50-51 GET k => 1", "99-101 GET k => 1", "99-101 GET k => nil", "150-151 GET k => nil"],
+        ["50-51 GET k => nil", "150-151 GET k => 1"]),
+    "a transaction reads a key that it has set to expire in the past": (
+        """c 0-1 SET l 1 => OK\na 2-3 MULTI => OK\na 2-3 SET k 1 PXAT 1 => QUEUED
+        a 2-3 GET k => QUEUED\na 2-3 EXEC => <OK;{}>""", ["nil"], ["2"]),
+    "Lua has doubles": (
+        "a 0-1 SET k 9007199254740992 => OK\na 2-3 EVAL INCR k => <:9007199254740992>\n"
+        "a 4-5 GET k => {}", ["9007199254740993"], ["9007199254740992"]),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("text", "right", "wrong"), CASES.values(), ids=CASES)
+def test_replies(text: str, right: list[str], wrong: list[str]) -> None:
+    for reply in right:
+        verdict = judged(text.format(reply))
+        assert verdict.valid is True, verdict.why
+    for reply in wrong:
+        assert kinds(judged(text.format(reply))) == [WRONG], reply
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a 0-70 SET k 1 => OK\nb 2-{} GET k => 1",
+        "a 0-70 SET k 1 => OK\nb 2-{} LLEN k => !WRONGTYPE",
+        "a 0-{} SET k 1 => OK",
+        "a 0-70 SET k 1 => OK\nr 2-{} GET k => 1",
+        "b 0-0 WATCH k => OK\na 1-70 SET k 1 => OK\nb 2-3 MULTI => OK\nb 2-{} EXEC => nil",
+        "b 0-{} BLPOP k 1 => [k,w]\na 1-70 RPUSH k w => :1",
+    ],
+)
+def test_nothing_shows_a_write_before_a_disk_can_have_it(text: str) -> None:
+    assert kinds(judged(text.format(5), fault=SLOW)) == [EARLY]
+    assert judged(text.format(52), fault=SLOW).valid is True
+    assert judged(text.format(5)).valid is True, "nobody knows how long a sync takes"
+    assert judged(text.format(5), fault=SLOW, logged=False).valid is True
+
+
+def test_each_slow_time_counts_until_the_disks_are_set_anew() -> None:
+    def slow(number: int, ms: int) -> FaultBegan:
+        return FaultBegan(fault="slow-disk", number=number, did={"fsync_ms": ms})
+
+    def over(number: int) -> FaultEnded:
+        return FaultEnded(fault="slow-disk", number=number)
+
+    told = [(0, slow(0, 10)), (100, over(0)), (100, slow(1, 20)), (200, slow(2, 5)),
+            (300, over(1)), (400, over(2))]  # fmt: skip
+    ops = [
+        op
+        for n, (ms, what) in enumerate(told)
+        for op in events.operations(what, None, 2 * n, ms * MS)
+    ]
+    syncs = SlowSyncs(Recorded(History(ops)))
+    times = [syncs.durable(ms * MS) // MS for ms in (50, 95, 150, 250, 350)]
+    assert times == [60, 100, 170, 255, 350]
+
+
+@pytest.mark.parametrize(
+    ("commands", "is_exposed"),
+    [
+        (["BLMOVE absent k LEFT RIGHT 0.01 => nil"], False),
+        (["LMOVE absent k LEFT RIGHT => nil"], False),
+        (["BLPOP s k 0.01 => !WRONGTYPE"], False),
+        (["RENAME absent k => !ERR"], False),
+        (["INCRBY k x => !ERR"], False),
+        (["EVAL RPOPLPUSH absent k => <nil>"], False),
+        (["MULTI => OK", "RPOPLPUSH absent k => QUEUED", "EXEC => <nil>"], False),
+        (["GET k => nil"], True),
+        (["BLMOVE k absent LEFT RIGHT 0.01 => nil"], True),
+        (["RENAME k absent => !ERR"], True),
+        (["MULTI => OK", "GET s => QUEUED", "GET k => QUEUED", "EXEC => <1;nil>"], True),
+    ],
+    ids=str,
+)
+def test_only_a_command_that_reads_an_expired_key_exposes_its_deletion(
+    commands: list[str], is_exposed: bool
+) -> None:
+    """The key k expires at about 200 ms. Syncs take 50 ms from 100 ms on, so its deletion is not
+    durable when the commands return."""
+    lines = ["a 0-1 SET s 1 => OK", "a 0-1 SET k 1 PX 200 => OK"]
+    text = "\n".join([*lines, *(f"b 210-221 {command}" for command in commands)])
+    slow = {"fault": SLOW, "fault_at": BEGIN + 100 * MS}
+    assert kinds(judged(text, **slow)) == ([EARLY] if is_exposed else [])
+    if not is_exposed:
+        assert kinds(judged(f"{text}\nb 400-401 GET k => 1", **slow)) == [WRONG]
+
+
+def test_watch_may_take_a_key_for_expired_before_that_is_durable() -> None:
+    text = """a 0-60 SET k 1 PX 70 => OK\nb 80-81 WATCH k => OK\nb 82-130 GET k => nil
+        b 131-132 MULTI => OK\nb 131-132 GET k => QUEUED\nb 131-132 EXEC => <nil>"""
+    assert judged(text, fault=SLOW).valid is True
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("b 0-400 BLPOP k 0.4 => nil\na {0}-{0} RPUSH k w => :1", MOVE),
+        ("r 0-400 XREAD BLOCK 400 STREAMS k 0-0 => nil\na {0}-{0} XADD k 1-1 f w => 1-1", None),
+    ],
+    ids=["its slot moves", "at a replica"],
+)
+def test_who_waits_is_woken_where_news_travel_fast(text: str, fault: FaultBegan | None) -> None:
+    assert kinds(judged(text.format(200), fault=fault, simulated=True)) == [WRONG]
+    assert judged(text.format(380), fault=fault, simulated=True).valid is True
+    assert judged(text.format(200), fault=CUT, simulated=True).valid is True
+    assert judged(text.format(200), fault=fault).valid is True
+
+
+def test_who_has_left_takes_nothing() -> None:
+    text = "q 0- BLPOP k 0.4\nq 3- hang up\na {0}-{0} RPUSH k w => :1\na 90-91 LLEN k => :{1}"
+    assert kinds(judged(text.format(40, 0), simulated=True)) == [WRONG]
+    assert judged(text.format(40, 1), simulated=True).valid is True
+    assert judged(text.format(5, 0), simulated=True).valid is True, "it may not know it yet"
+    assert judged(text.format(40, 0), simulated=True, fault=CUT).valid is True
+    assert judged(text.format(40, 0)).valid is True
+
+
+def test_nothing_follows_clusterdown_where_that_is_promised() -> None:
+    text = f"a 0-1 SET k 1 => OK\nb 2-3 GET k => !{REFUSED}\nb 2-3 MULTI => OK"
+    assert kinds(judged(text, outlived=2, closes=True)) == [OUTLIVED]
+    assert judged(text, outlived=2).valid is True
+
+
+def test_a_fault_may_make_a_transaction_fail() -> None:
+    text = WATCHED.format("a 4-5 GET k => 1", NIL)
+    assert judged(text, fault=CUT).valid is True
+    assert judged(text, fault=SLOW, logged=False).valid is False
+
+
+def test_flushall_of_another_dialogue_explains_what_is_gone_since() -> None:
+    gone = "a 0-1 SET k 1 => OK\na 20-21 GET k => nil"
+    assert judged(gone, "a 10-11 FLUSHALL => OK").valid is True
+    assert judged(gone, "a 10- FLUSHALL").valid is True
+    assert judged(gone, "a 30-31 FLUSHALL => OK").valid is False
+    queued = "a 0-1 MULTI => OK\na 0-1 FLUSHALL => QUEUED\na {} EXEC => <OK>"
+    assert judged(gone, queued.format("10-11")).valid is True
+    assert judged(gone, queued.format("30-31")).valid is False
+
+
+def test_flushall_may_have_gone_to_another_shard() -> None:
+    text = "a 0-1 SET k 1 => OK\nb 2-3 FLUSHALL => OK\na 4-5 GET k => 1"
+    assert judged(text).valid is False
+    assert judged(text, several=True).valid is True
+
+
+def test_many_flushes_without_an_answer_do_not_make_the_search_hard() -> None:
+    wrong = "a 0-1 SET k 1 => OK\na 20-21 GET k => 2"
+    assert kinds(judged(wrong, *["a 10- FLUSHALL"] * 30)) == [WRONG]
+
+
+def test_without_a_write_nothing_is_proven() -> None:
+    assert judged(f"a 0-1 SET k 1 => !{REFUSED}\na 2-3 GET k => nil").valid == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a 0-1 SET k 1 => OK\na 2-3 EVAL SET k 2 => <!ERR>\na 4-5 GET k => 1",  # by an ACL
+        "a 0-1 SET k 1 PX 10 => OK\nb 30-31 WATCH k => OK\n"
+        "b 32-33 MULTI => OK\nb 32-33 EXEC => nil",
+        "a 0-1 SET k 1 => OK\na 2-3 GET k => :7",  # which `unlike-the-model` tells
+    ],
+)
+def test_what_other_servers_than_the_model_may_answer(text: str) -> None:
+    assert judged(text, server="redis 6.2").valid is True
+    assert judged(text).valid is False
+
+
+def test_a_node_that_was_demoted_need_not_know() -> None:
+    assert judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => nil", demoted=True).valid == UNKNOWN
+
+
+def test_the_first_wrong_reply_is_told_with_what_was_said_until_then() -> None:
+    verdict = judged("a 0-1 SET k 1 => OK\nb 2-3 GET k => 7\nb 4-5 GET k => 8")
+    (finding,) = verdict.evidence["findings"]
+    assert finding["sentence"] == (
+        "n1 replied to GET k with 7 at 1.003 s, which contradicts the earlier commands and "
+        "replies; expected 1"
+    )
+    assert [row["what"] for row in finding["rows"]] == ["dialogue 0", "SET k 1", "GET k"]

@@ -1,0 +1,175 @@
+"""What is claimed of a driver: each call is done once at most, and its caller told what was."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any
+
+import pytest
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history import events
+from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
+from harness.history.events import FinalBegan
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.redis.checkers.driver import (
+    DENIED,
+    INVENTED,
+    TWICE,
+    CallersBack,
+    Outage,
+    outages,
+)
+from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
+from harness.redis.workloads.driver import Driven
+from harness.workloads.base import WorkloadOptions
+
+MS = 1_000_000
+BEGAN_MS = 1_800_000_000_000
+NONE = "no answer"
+ADD, PUSH = ["SADD", "k", "7"], ["RPUSH", "k", "7"]
+COUNT = ["INCRBY", "k", "7"]
+SCRIPTS = {hashlib.sha1(text.encode()).hexdigest(): text for text in (TAKE, ACQUIRE, RELEASE)}
+TAKES, LOCK, FREE = (
+    ["EVALSHA", sha, "1", "k", *words]
+    for sha, words in zip(SCRIPTS, (["7"], ["7", "500"], ["7"]), strict=True)
+)
+OTHER = [*LOCK[:4], "8", "500"]
+READS = {"SMEMBERS", "LRANGE", "GET"}
+
+
+def call(words: list[str], value: Any = None, error: str | None = None) -> DriverCall:
+    asked = ["EVAL", SCRIPTS[words[1]], *words[2:]] if words[0] == "EVALSHA" else words
+    return DriverCall(3, 0, asked, 50 * MS, value, error)
+
+
+def recorded(sent: list[tuple[list[str], Any]], *calls: DriverCall, whole: bool = True) -> Recorded:
+    """Return a history of commands with their replies, each on another connection, and of calls."""
+    history, open_ops = History(), []
+
+    def add(time: int, kind: Any, process: int, f: str, value: Any) -> None:
+        history.append(Op(len(history), time * MS, kind, process, f, value, node="n1"))
+        history[-1].node = None if kind == "invoke" else "n1"
+
+    for number, (words, reply) in enumerate(sent, 1):
+        f = "read" if words[0] in READS else "write"
+        f = "script" if words[0] == "EVALSHA" else f
+        began = BEGAN_MS + number
+        add(number, "invoke", number, f, ["k", [words, None, began, None]])
+        if reply == NONE:
+            open_ops.append((number, f, words))
+        else:
+            add(number, "ok", number, f, ["k", [words, reply, began, began + 1]])
+    for number, f, words in open_ops:
+        add(len(sent) + 1, "info", number, f, ["k", [words, None, BEGAN_MS + number, None]])
+    seen = TrafficSeen(scripts=SCRIPTS, empty=True, whole=whole)
+    for what in (FinalBegan(), seen, DriverCalled(calls=list(calls))):
+        history += events.operations(what, None, len(history), 100 * MS)
+    return Recorded(history)
+
+
+def judged(history: Recorded, workload: str = "counter") -> Verdict:
+    made = Driven(workload, WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15"))
+    return made.claims()["driver"].check(history)
+
+
+@pytest.mark.parametrize(
+    ("sent", "made", "expected"),
+    [
+        # Sent once, or again and refused to do it twice.
+        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
+        ([(COUNT, NONE), (["GET", "k"], "7")], call(COUNT, error="it is gone"), True),
+        ([(ADD, 1), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 1), True),
+        # Sent twice: only what the key holds then tells whether it was done twice.
+        ([(COUNT, 7), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), TWICE),
+        ([(COUNT, NONE), (COUNT, 14), (["GET", "k"], "14")], call(COUNT, 14), TWICE),
+        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "14")], call(COUNT, 7), TWICE),
+        ([(COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")], call(COUNT, 7), True),
+        # It was done twice, or two others were done that nobody answered.
+        (
+            [
+                (["INCRBY", "k", "3"], NONE),
+                (["INCRBY", "k", "4"], NONE),
+                (COUNT, NONE),
+                (COUNT, 14),
+                (["GET", "k"], "14"),
+            ],
+            call(COUNT, 14),
+            UNKNOWN,
+        ),
+        ([(PUSH, NONE), (PUSH, 2), (["LRANGE", "k", "0", "-1"], ["7", "7"])], call(PUSH, 2), TWICE),
+        ([(PUSH, NONE), (PUSH, 1), (["LRANGE", "k", "0", "-1"], ["7"])], call(PUSH, 1), True),
+        # The first attempt had done it, so that the second one was told that it had not.
+        ([(ADD, NONE), (ADD, 0), (["SMEMBERS", "k"], ["7"])], call(ADD, 0), DENIED),
+        ([(LOCK, 1), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), DENIED),
+        ([(LOCK, NONE), (LOCK, -7), (["GET", "k"], "7")], call(LOCK, -7), DENIED),
+        # Somebody was refused for an owner who had released the lock; or only while he had it.
+        ([(LOCK, NONE), (LOCK, 1), (FREE, 1), (OTHER, -7)], call(LOCK, 1), TWICE),
+        ([(LOCK, NONE), (LOCK, 1), (OTHER, -7), (FREE, 1), (OTHER, 1)], call(LOCK, 1), True),
+        # A command between them has the same sum as an answer that came late.
+        ([(["INCRBY", "k", "2"], 9), (COUNT, 7), (["GET", "k"], "9")], call(COUNT, 7), True),
+        # Whatever no server has said.
+        ([(COUNT, 7), (["GET", "k"], "7")], call(COUNT, 8), INVENTED),
+        ([], call(ADD, 1), INVENTED),
+    ],
+)
+def test_a_call_is_done_once_and_told_as_it_was(
+    sent: list[tuple[list[str], Any]], made: DriverCall, expected: Any
+) -> None:
+    verdict = judged(recorded(sent, made))
+    assert verdict.valid is (expected if expected in (True, UNKNOWN) else False), verdict.why
+    if verdict.valid is False:
+        assert verdict.evidence["violations"] == {expected: 1}
+
+
+def test_a_job_that_was_taken_for_nobody_is_one_done_twice() -> None:
+    pushes = [(["RPUSH", "k", n], i) for i, n in enumerate(("1", "2"), 1)]
+    left = (["LRANGE", "k", "0", "-1"], [])
+    made = [call(words, reply) for words, reply in pushes]
+    for first, expected in (("1", False), (NONE, False)):
+        sent = [*pushes, (TAKES, first), (TAKES, "2"), left]
+        assert judged(recorded(sent, *made, call(TAKES, "2"))).valid is expected
+    kept = [*pushes, (TAKES, NONE), (TAKES, "1"), (left[0], ["2"])]
+    assert judged(recorded(kept, *made, call(TAKES, "1"))).valid is True
+
+
+def test_where_writes_were_lost_nobody_knows_what_was_done_twice() -> None:
+    other = ["INCRBY", "k", "5"]
+    sent = [(other, 5), (COUNT, NONE), (COUNT, 7), (["GET", "k"], "7")]
+    verdict = judged(recorded(sent, call(other, 5), call(COUNT, 7)))
+    assert verdict.valid == UNKNOWN
+    assert "INCRBY k 7 at 0.000 s" in verdict.why
+    # What came after the loss is certain again.
+    after = [(other, 5), (["INCRBY", "k", "1"], 1), (COUNT, 8), (COUNT, 15), (["GET", "k"], "15")]
+    made = [call(other, 5), call(["INCRBY", "k", "1"], 1), call(COUNT, 15)]
+    assert judged(recorded(after, *made)).evidence["violations"] == {TWICE: 1}
+    # The first attempt may be among what was lost.
+    before = [(COUNT, 7), (COUNT, 7), (["GET", "k"], "7")]
+    assert judged(recorded(before, call(COUNT, 7))).valid == UNKNOWN
+
+
+def test_what_was_not_recorded_is_not_held_against_a_driver() -> None:
+    assert judged(recorded([], call(ADD, 1), whole=False)).valid == UNKNOWN
+    assert judged(recorded([])).valid == UNKNOWN
+
+
+def test_outages_last_from_the_first_failure_to_the_next_answer() -> None:
+    def made(
+        caller: int, called: int, returned: int | None, error: str | None = None
+    ) -> DriverCall:
+        ended = None if returned is None else returned * MS
+        return DriverCall(caller, called * MS, ADD, ended, 1, error)
+
+    calls = [
+        made(0, 0, 900), made(1, 0, 901),  # while the driver was being started
+        made(0, 1000, 1001), made(0, 1002, 1100, "gone"), made(0, 1101, 1700), made(0, 1701, 1702),
+        made(1, 1000, 1499), made(1, 1500, 2000), made(1, 2001, None),
+    ]  # fmt: skip
+    assert sorted(outages(calls)) == [
+        Outage(0, 1002 * MS, 1700 * MS), Outage(1, 1500 * MS, 2000 * MS), Outage(1, 2001 * MS, None)
+    ]  # fmt: skip
+    verdict = CallersBack().check(recorded([], *calls))
+    assert verdict.evidence["never"] == [1]
+    assert verdict.evidence["longest_s"] == pytest.approx(0.698)
+    assert not verdict.judged

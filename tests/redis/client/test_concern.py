@@ -1,0 +1,73 @@
+"""What must have a write before it counts as acknowledged."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+import redis.exceptions as rx
+
+from harness.errors import UsageError
+from harness.history import Op
+from harness.redis.client import concerned, parse_concern
+
+
+class Connection:
+    """Answers WAIT and WAITAOF."""
+
+    def __init__(self, reply: Any) -> None:
+        self.reply = reply
+        self.sent: list[tuple[Any, ...]] = []
+        self.is_open = True
+
+    async def call(self, *command: Any) -> Any:
+        self.sent.append(command)
+        if isinstance(self.reply, Exception):
+            raise self.reply
+        return self.reply
+
+    async def close(self) -> None:
+        self.is_open = False
+
+
+def outcome(concern: str, reply: Any, f: str = "add") -> tuple[Op, Connection]:
+    async def apply(connection: Any, op: Op) -> Op:
+        return op.completed("ok", value=[0, [7, True]])
+
+    connection, parsed = Connection(reply), parse_concern(concern)
+    assert parsed is not None
+    asked = concerned(apply, parsed, frozenset({"read"}))
+    return asyncio.run(asked(connection, Op(0, 0, "invoke", 1, f, [0, 7]))), connection  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(
+    ("concern", "reply", "type"),
+    [
+        ("wait=1", 1, "ok"), ("wait=1", 2, "ok"), ("wait=2", 1, "info"),
+        ("waitaof=1,1", [1, 1], "ok"), ("waitaof=1,1", [0, 2], "info"),
+        ("waitaof=1,1", [1, 0], "info"), ("waitaof=0,1", [0, 1], "ok"),
+        # The write was answered, so no error of WAIT makes it one that did not happen.
+        ("wait=1", rx.ResponseError("UNBLOCKED force unblock"), "info"),
+        ("wait=1", rx.ReadOnlyError("READONLY You can't write"), "info"),
+    ],
+)  # fmt: skip
+def test_a_write_that_too_few_have_is_of_unknown_outcome(
+    concern: str, reply: Any, type: str
+) -> None:
+    done, connection = outcome(concern, reply)
+    assert done.type == type
+    assert done.value == ([0, [7, True]] if type == "ok" else [0, 7])
+    assert len(connection.sent) == 1
+
+
+def test_reads_do_not_wait() -> None:
+    done, connection = outcome("wait=1", 0, "read")
+    assert done.type == "ok"
+    assert connection.sent == []
+
+
+@pytest.mark.parametrize("text", ["wait", "wait=", "wait=x", "waitaof=1", "waitaof=2,1", "all"])
+def test_what_is_no_concern_is_refused(text: str) -> None:
+    with pytest.raises(UsageError, match="--write-concern"):
+        parse_concern(text)

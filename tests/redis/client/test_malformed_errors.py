@@ -1,0 +1,176 @@
+"""An error reply of any form ends only its own operation."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+import hiredis
+import pytest
+import redis.exceptions as rx
+from redis._parsers import _AsyncRESP2Parser
+
+from harness.environments.docker import found as docker
+from harness.environments.naming import Names
+from harness.errors import Unreachable, UsageError
+from harness.history import Op
+from harness.history.files import LINE_BYTES_MAX, encode
+from harness.host import Address
+from harness.redis.application.recording.resp import error_of
+from harness.redis.client import Credentials, DatabaseClient, RedisConnection, connection, parsers
+from harness.redis.probes import routes
+from harness.topology import SLOTS
+from targets.replicated.discovery import asker
+from targets.replicated.guides import ClusterGuide
+
+CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
+ARGUMENTS = [
+    b"", b"0", b"16383", b"16384", b"-1", b"9" * 5000, b"1.5", b"1_0", "\u0661".encode(), b"n1:1",
+    b"n1:1", b":1", b"n1:", b"n1:x", b"n1:-1", b"n1:65536", b"[::1]:1", b"n1", b"\xff\xfe", b"\0",
+]  # fmt: skip
+
+
+def error_replies(seed: int, count: int) -> list[bytes]:
+    rng = random.Random(seed)
+    fixed = [b"MOVED localhost:0", b"MOVED 16384 n1:1", b"MOVED -1 n1:1", b"ASK", b""]
+    generated = [
+        b" ".join([rng.choice(CODES), *rng.choices(ARGUMENTS, k=rng.choice((0, 1, 2, 2, 2, 3)))])
+        for _ in range(count)
+    ]
+    return [b"-%s\r\n" % text for text in (*fixed, *generated)]
+
+
+@contextlib.asynccontextmanager
+async def serving(reply_to: Callable[[list[bytes]], bytes]) -> AsyncIterator[Address]:
+    """Run a server that echoes PING and ECHO, and replies to other commands with `reply_to`."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        commands = hiredis.Reader()
+        with contextlib.closing(writer):
+            while data := await reader.read(65536):
+                commands.feed(data)
+                while command := commands.gets():
+                    echoes = command[0] in (b"PING", b"ECHO")
+                    writer.write(b"+%s\r\n" % command[-1] if echoes else reply_to(command))
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        yield server.sockets[0].getsockname()
+        await asyncio.sleep(0.01)  # lets the handlers see that their clients have closed
+
+
+@pytest.mark.parametrize("with_hiredis", [True, False])
+def test_other_replies_of_a_pipeline_are_unaffected(
+    monkeypatch: pytest.MonkeyPatch, with_hiredis: bool
+) -> None:
+    if not with_hiredis:
+        parser = parsers._tolerant(_AsyncRESP2Parser, _AsyncRESP2Parser)
+        monkeypatch.setattr(connection, "ASYNC_PARSER", parser)
+    errors = error_replies(1, 500)
+
+    def reply_to(command: list[bytes]) -> bytes:
+        return (b"*1\r\n" if command[0] == b"EXEC" else b"") + errors[int(command[1])]
+
+    async def main() -> None:
+        async with serving(reply_to) as address:
+            link = RedisConnection(address, Credentials(), 5.0)
+            await link.open()
+            for i in range(len(errors)):
+                error, (nested,), echo = await link.calls(("GET", i), ("EXEC", i), ("ECHO", i))
+                assert isinstance(error, rx.ResponseError)
+                assert type(nested) is type(error)
+                assert echo == str(i)
+                if isinstance(error, rx.AskError):
+                    assert 0 <= error.slot_id < SLOTS
+                    assert 0 <= error.port <= 65535
+            await link.close()
+
+    asyncio.run(main())
+
+
+class OneNodeCluster:
+    def __init__(self, address: Address) -> None:
+        self._address = address
+
+    def open_to(self, node: str, host: str = "", *, readonly: bool = False) -> RedisConnection:
+        return RedisConnection(self._address, Credentials(), 5.0)
+
+    def topology(self) -> Any:
+        raise AssertionError("the guide routes all operations")
+
+    def guide(self, host: str) -> ClusterGuide:
+        return ClusterGuide(["n1"], self.open_to, {"id": "n1"}, lambda address: "n1")
+
+
+ALL_SLOTS = b"*1\r\n*3\r\n:0\r\n:16383\r\n*3\r\n+n1\r\n:1\r\n+id\r\n"
+
+
+def test_a_cluster_client_completes_the_operation_and_continues() -> None:
+    errors = error_replies(2, 60)
+
+    def reply_to(command: list[bytes]) -> bytes:
+        if command[0] == b"SET" and command[1] != b"good":
+            return errors[int(command[1])]
+        return ALL_SLOTS if command[0] == b"CLUSTER" else b"+OK\r\n"
+
+    async def apply(link: RedisConnection, op: Op) -> Op:
+        await link.call("SET", op.value)
+        return op.completed("ok")
+
+    async def main() -> None:
+        async with serving(reply_to) as address:
+            client = DatabaseClient(
+                OneNodeCluster(address), "c1", apply, keys_of=lambda op: ["k"], reads=frozenset(),
+                forms={}, timeout_s=5.0,
+            )  # fmt: skip
+            for i, error in enumerate(errors):
+                done = await client.invoke(Op(0, 0, "invoke", 0, "write", i))
+                redirects = error[1:-2].split(b" ")[0] in (b"MOVED", b"ASK", b"TRYAGAIN")
+                assert done.type == ("fail" if redirects else "info"), error
+                assert len(encode(done)) < LINE_BYTES_MAX
+                assert (await client.invoke(Op(0, 0, "invoke", 0, "write", "good"))).type == "ok"
+            await client.close()
+
+    asyncio.run(main())
+
+
+def test_the_route_probe_reports_a_malformed_redirection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(routes, "AGREE_S", -1)
+    replies = {b"MYID": b"+id\r\n", b"SLOTS": ALL_SLOTS, b"ROLE": b"*1\r\n+master\r\n",
+               b"READWRITE": b"+OK\r\n", b"k": b"-MOVED n1:1\r\n"}  # fmt: skip
+
+    async def main() -> Any:
+        async with serving(lambda command: replies.get(command[-1], b"-ERR\r\n")) as address:
+            return await routes.routes(["n1"], ["k"], OneNodeCluster(address).open_to, lambda: 0)
+
+    assert any("malformed redirection" in each for each in asyncio.run(main()).wrong)
+
+
+def test_discovery_reports_the_error() -> None:
+    errors = error_replies(3, 30)
+
+    def ask_all(address: Address) -> None:
+        for i in range(len(errors)):
+            with pytest.raises((UsageError, Unreachable)):
+                asker(address, Credentials())("ROLE", i)
+            with docker._client(address, Credentials()) as client, pytest.raises(docker._NO_REPLY):
+                client.execute_command("ROLE", i)
+
+    def reply_to(command: list[bytes]) -> bytes:
+        return errors[int(command[1]) if command[0] == b"ROLE" else 0]  # also for HELLO
+
+    async def main() -> None:
+        async with serving(reply_to) as address:
+            await asyncio.to_thread(ask_all, address)
+
+    asyncio.run(main())
+
+
+def test_the_proxy_and_the_recorder_accept_any_error() -> None:
+    names = Names()
+    names.add("n1", ["n1"], 1, ("public", 2))
+    for error in error_replies(4, 500):
+        assert names.renamed("n1", error).startswith(error.split(b" ")[0])
+        assert error_of(error) is not None

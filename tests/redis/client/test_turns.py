@@ -1,0 +1,73 @@
+"""Many clients connect a few at a time."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from harness.history import read_history
+from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.client.connect_limit import AT_ONCE, Turns
+from tests.conftest import server
+from tests.simulation.worlds import world
+from tests.test_runs import run
+
+
+class Connecting:
+    """Counts how many connect at the same time."""
+
+    now = most = done = 0
+
+    async def open(self) -> None:
+        self.now += 1
+        self.most = max(self.most, self.now)
+        await asyncio.sleep(0.001)
+        self.now -= 1
+        self.done += 1
+
+
+def test_a_few_connect_at_the_same_time_to_each_node() -> None:
+    nodes = {"n1": Connecting(), "n2": Connecting()}
+    turns = Turns()
+
+    async def scenario() -> None:
+        opened = [turns.open(n, cast(Any, c), 10) for _ in range(100) for n, c in nodes.items()]
+        await asyncio.gather(*opened)
+
+    world().run(scenario())
+    assert [(c.most, c.done) for c in nodes.values()] == [(AT_ONCE, 100)] * 2
+
+
+def test_who_waits_in_vain_was_not_connected_and_leaves_the_turn_to_others() -> None:
+    turns, free = Turns(), asyncio.Event()
+
+    class Hanging:
+        async def open(self) -> None:
+            await free.wait()
+
+    async def scenario() -> None:
+        hanging = cast(RedisConnection, Hanging())
+        before = [asyncio.create_task(turns.open("n1", hanging, 10)) for _ in range(AT_ONCE)]
+        await asyncio.sleep(0)
+        with pytest.raises(ConnectFailed, match="the harness was still connecting other clients"):
+            await turns.open("n1", hanging, 0.01)
+        free.set()
+        await asyncio.gather(*before)
+        await turns.open("n1", hanging, 0.01)
+
+    world().run(scenario())
+
+
+@pytest.mark.real
+def test_clients_are_connected_when_their_time_begins(nothing_left: Path) -> None:
+    """Connecting 200 clients takes this harness a second; at once, those of little patience gave
+    up."""
+    _, made = run(
+        nothing_left, target="tests.extensions.late:SlowToConnect", nodes=1, concurrency=200,
+        time_limit_s=1, timeout_s=0.5, rate=1000, binary=str(server("redis-7.0")),
+    )  # fmt: skip
+    early = [op for op in read_history(made.history)[0] if op.time < 10**9 and op.error]
+    assert not [op.error for op in early if "connect" in str(op.error)]
