@@ -16,6 +16,7 @@ from harness.checkers.durability.acknowledged import (
     Measurement,
     TellsDependencies,
 )
+from harness.checkers.durability.bypass import OtherPrograms, explained
 from harness.checkers.durability.evictions import excused
 from harness.checkers.durability.wait import KeptByReplicas
 from harness.checkers.guarantees import within_promises
@@ -29,6 +30,7 @@ from harness.checkers.health.recovery import Recovers
 from harness.checkers.reach import bypassed_disks, unaffected_clocks
 from harness.checkers.replication.divergence import SameConsumers, SameCopies
 from harness.checkers.replication.replies import AnsweredByReplica, RepliesOfTheRightKind
+from harness.checkers.replication.routes import TrueRoutes
 from harness.checkers.replication.slots import OneOwner
 from harness.checkers.replication.split_brain import OnePrimary
 from harness.checkers.scope import hardly_tested, omitted_operations, scope_of, untested
@@ -50,8 +52,6 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
 from harness.judging.expectation import expectation
 from harness.judging.headline import with_headlines
-from harness.redis.application.checking.bypass import OtherPrograms, explained
-from harness.redis.checkers.routes import TrueRoutes
 from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Noting, Scripted, UsesSeveralNodes, Workload

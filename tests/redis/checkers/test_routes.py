@@ -13,11 +13,11 @@ import pytest
 import redis.exceptions as rx
 
 from harness import pipeline
+from harness.checkers.replication.routes import TrueRoutes
 from harness.history import History
 from harness.history.events import RoutesSeen, operations
 from harness.history.record import Verdict
 from harness.history.recorded import Recorded
-from harness.redis.checkers.routes import TrueRoutes
 from harness.redis.client import ConnectFailed
 from harness.redis.probes.routes import routes
 from harness.results import plan_run
