@@ -12,10 +12,10 @@ import pytest
 from harness.history.events import Compared
 from harness.redis.probes import replica_data
 from harness.redis.probes.replica_data import compare
+from harness.redis.resp import Error, to_resp2
 from harness.topology import Shard
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Error, to_resp2
 from targets.engine.version import Version
 
 OLD, NEW = Version("redis", (6, 2)), Version("redis", (8, 2))

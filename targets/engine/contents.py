@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from harness.redis.resp import number_text
 from targets.engine.datatypes.streams import id_text
 from targets.engine.frozen import Frozen, Item
-from targets.engine.resp import number_text
 from targets.engine.values import Hash, Set, SortedSet
 from targets.engine.words import Word, word_of
 

@@ -13,9 +13,9 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
+from harness.redis.resp import Command
 from targets.engine.lua.functions import library_of
 from targets.engine.lua.interpreter import SOURCE_BYTES_MAX
-from targets.engine.resp import Command
 from targets.engine.state import State
 from targets.engine.table import FUNCTIONS, CommandSpec
 from targets.engine.values import Stream

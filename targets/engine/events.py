@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from harness.redis.resp import Command
 from targets.engine.execution import Call
 from targets.engine.protocol import Context, Event
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec, find
 from targets.engine.values import Stream, Value
 

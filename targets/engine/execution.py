@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from harness.redis.resp import Command, Error, Simple
 from targets.engine.introspection.documentation import usage
 from targets.engine.protocol import NO_MESSAGES, Context, Message, Outcome
-from targets.engine.resp import Command, Error, Simple
 from targets.engine.state import State
 from targets.engine.table import (
     FORBIDDEN,

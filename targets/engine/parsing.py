@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from targets.engine.resp import Error
+from harness.redis.resp import Error
 
 INT64 = 2**63
 NOT_AN_INTEGER = "ERR value is not an integer or out of range"

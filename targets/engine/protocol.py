@@ -10,8 +10,8 @@ import random
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
+from harness.redis.resp import Command, Error
 from targets.engine.encodings import Encodings
-from targets.engine.resp import Command, Error
 from targets.engine.table import CommandSpec
 from targets.engine.version import Version
 

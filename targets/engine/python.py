@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from typing import Any
 
+from harness.redis.resp import Command, Error
 from targets.engine.commands import commands_of
 from targets.engine.encodings import Encodings
 from targets.engine.estimate import brief, work_of
@@ -16,7 +17,6 @@ from targets.engine.lua.eval_commands import flags_of
 from targets.engine.lua.functions import library_of
 from targets.engine.lua.scripts import may_write
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
-from targets.engine.resp import Command, Error
 from targets.engine.serialization import digest, rdb, rdb_file
 from targets.engine.serialization.aof_rewrite import rewritten
 from targets.engine.served import served_by

@@ -10,13 +10,13 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
+from harness.redis.resp import Command, Double, Error, Formatted, number_text
 from targets.engine.commands import commands_of
 from targets.engine.datatypes import hyperloglog
 from targets.engine.execution import Call, Commands, Run
 from targets.engine.introspection.documentation import synopses
 from targets.engine.lua import functions
 from targets.engine.lua.eval_commands import NO_SCRIPT
-from targets.engine.resp import Command, Double, Error, Formatted, number_text
 from targets.engine.table import merged
 from targets.engine.version import Version
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
+from harness.redis.resp import Command, Error
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import Command, Error
 
 R = TypeVar("R", bound=Callable[..., object])
 KeyPositions = tuple[int, int, int]

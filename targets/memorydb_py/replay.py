@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import zlib
 
+from harness.redis.resp import Error
 from targets.engine.protocol import Outcome
-from targets.engine.resp import Error
 from targets.memorydb_py.log.interface import Batch
 
 

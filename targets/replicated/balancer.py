@@ -19,6 +19,7 @@ from harness.environments.protocol import CanStart, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.resp import encode, pack
 
 PROCESS: Final = "balancer"
 KINDS: Final = ("role", "sentinels")
@@ -79,7 +80,7 @@ class Balancer:
         lines += [f"server {n} {_shown(at[n])} weight 0 {CHECK} {closes}" for n in nodes]
         for node in nodes:
             host, port = self._env.address(node, seen_from=node)
-            reply = f"${len(host)}\r\n{host}\r\n${len(str(port))}\r\n{port}\r\n".encode().hex()
+            reply = (encode(host.encode()) + encode(b"%d" % port)).hex()
             asks = _exchange(("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name), f"binary {reply}")
             lines += [f"backend named-{node}", "option tcp-check", *login, *asks]
             lines += [f"server {each} {_shown(at[each])} {CHECK}" for each in sentinels]
@@ -91,8 +92,7 @@ def _shown(address: Address) -> str:
 
 
 def _exchange(command: Sequence[str], expected: str) -> list[str]:
-    words = [word.encode(errors="surrogateescape") for word in command]
-    sent = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
+    sent = pack(argument.encode(errors="surrogateescape") for argument in command)
     return [f"tcp-check send-binary {sent.hex()}", f"tcp-check expect {expected}"]
 
 

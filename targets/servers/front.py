@@ -23,7 +23,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 import harness.native._core as _core
-from targets.engine.resp import Command
+from harness.redis.resp import Command
 from targets.servers.session import Session
 from targets.servers.statistics import Statistics
 

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, cast
 
 from harness.points import sometimes
-from targets.engine.resp import Command, Error, RequestParser, encode
+from harness.redis.resp import Command, Error, RequestParser, encode
 from targets.servers.statistics import Statistics
 from targets.servers.turns import Turns
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from itertools import accumulate
 
-from targets.engine.resp import Error
+from harness.redis.resp import Error
 
 SAMPLES = 16  # of `tick`, over which rates are averaged
 ERRORS_MAX = 128  # distinct codes

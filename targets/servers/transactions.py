@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.points import sometimes
+from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.protocol import KeySpace
-from targets.engine.resp import OK, Command, Error, Simple
 from targets.servers.session import Session
 
 QUEUED: Final = Simple(b"QUEUED")

@@ -8,7 +8,7 @@ from typing import Any
 
 from harness.environments.protocol import ProcessSpec
 from harness.host import Host
-from targets.engine.resp import OK, Command
+from harness.redis.resp import OK, Command
 from targets.engine.table import find
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from harness.host import Host
+from harness.redis.resp import Command
 from targets.engine.protocol import Context, Engine, Outcome
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 

@@ -13,13 +13,13 @@ import pytest
 
 from harness.history.dialogues import ANSWER, HANG_UP, KEYS, PAUSE, REPLICA, Step
 from harness.history.record import PlannedFault, PlannedOperation
+from harness.redis.resp import Command
 from harness.redis.workloads.dialogue_generator import LEFT_MS
 from harness.redis.workloads.wait import GREEDY, WITH_WAIT
 from harness.workloads.queue import ABORTED, ELEMENTS_A_KEY, LEAVES_EVERY
 from targets.engine.datatypes import keys, lists
 from targets.engine.protocol import Blocked, Context, Outcome
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.memorydb_py.node.admission import TRYAGAIN
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.connection import Connection

@@ -6,10 +6,10 @@ from __future__ import annotations
 from typing import Any
 
 from harness.host import Host
+from harness.redis.resp import Command
 from targets.engine.execution import Call, Commands
 from targets.engine.protocol import Engine
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.engine.table import ONE, merged
 from targets.memorydb_py.__main__ import main
 from targets.memorydb_py.processes import Parts

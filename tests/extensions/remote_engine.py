@@ -14,8 +14,8 @@ import harness
 from harness.generators import Repeat, mix
 from harness.host import Host
 from harness.redis.binaries import find_server
+from harness.redis.resp import OK, Command, Error, Simple, pack
 from targets.engine.protocol import Context, Engine, Outcome
-from targets.engine.resp import OK, Command, Error, Simple, pack
 from targets.engine.table import NO_KEYS, ONE, CommandSpec, Table
 from targets.memorydb_py.__main__ import main
 from targets.memorydb_py.processes import Parts

@@ -26,7 +26,7 @@ from contextlib import suppress
 from os import killpg
 from pathlib import Path
 
-from targets.engine.resp import RequestParser
+from harness.redis.resp import RequestParser
 from tests.suites.servers import cluster_of_one, reference
 
 # docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html

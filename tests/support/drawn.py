@@ -14,6 +14,7 @@ from harness.generators import Context
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.models.base import INCONSISTENT
+from harness.redis.resp import Command, Error, to_resp2
 from harness.redis.workloads.commands import CommandsWorkload
 from harness.workloads.base import WorkloadOptions
 from targets.engine.commands import COMMANDS
@@ -21,7 +22,6 @@ from targets.engine.execution import Call
 from targets.engine.models.base import AnyOf, any_of
 from targets.engine.models.sequential import CommandModel
 from targets.engine.protocol import Context as EngineContext
-from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.state import State
 
 BEGAN_MS = 1_800_000_000_000

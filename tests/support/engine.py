@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import random
 
+from harness.redis.resp import Command, Error
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error
 from targets.engine.state import State
 
 

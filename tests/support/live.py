@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness.environments.ports import Ports
-from targets.engine.resp import pack
+from harness.redis.resp import pack
 from tests.conftest import server
 from tests.support.daemon import redis_process
 

@@ -10,12 +10,12 @@ from typing import Any
 
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
+from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.frozen import copied
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
-from targets.engine.resp import to_resp2
 from targets.engine.state import State
 
 BEGAN_MS = 1_800_000_000_000

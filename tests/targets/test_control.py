@@ -11,8 +11,8 @@ import pytest
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.redis.client import Credentials
+from harness.redis.resp import RequestParser, encode
 from targets.control import ControlPath
-from targets.engine.resp import RequestParser, encode
 
 
 class OneServer:

@@ -17,11 +17,11 @@ from harness.generators import Context, Generator
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commands import LinearizableCommands, effects_of, error_in
+from harness.redis.resp import Command
 from harness.redis.workloads.command_generator import WHOLE
 from harness.redis.workloads.commands import CommandsWorkload, kind_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.sequential import CommandModel
-from targets.engine.resp import Command
 from tests.simulation.worlds import world
 from tests.support.drawn import Executed, operations, unexplained
 from tests.support.exploration import seeds

@@ -16,11 +16,11 @@ from harness.redis.bindings.transaction_pipelines import in_pipeline
 from harness.redis.bindings.transaction_watch import DISCARDED
 from harness.redis.bindings.transaction_writes import APART, RENAME
 from harness.redis.client import WrongReply
+from harness.redis.resp import Error
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.rw_register import RwRegister
 from harness.workloads.transactions import SLOW_ONE_IN, WITH_ERROR
 from targets.engine.protocol import Outcome
-from targets.engine.resp import Error
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
 from tests.support.drawn import Executed

@@ -31,6 +31,7 @@ from harness.errors import EnvironmentFailed
 from harness.native import _core
 from harness.redis.bench import servers
 from harness.redis.bench.servers import REFERENCE, Server
+from harness.redis.resp import pack
 from harness.registry import load
 
 MIXES = {"GET": 100, "SET": 0, "80:20": 80}  # percent of reads
@@ -149,15 +150,12 @@ def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int
 def fill(server: Server, keys: int, size: int, name: str = "key:%012d") -> None:
     """Set every key that the load uses."""
     value = b"x" * size
-    tail = b"$%d\r\n%s\r\n" % (size, value)
     with socket.create_connection(("127.0.0.1", server.port)) as connection:
         replies = connection.makefile("rb")
         at_once = max(1, min(FILL_AT_ONCE, FILL_BYTES // max(1, size)))
         for first in range(0, keys, at_once):
             names = [(name % i).encode() for i in range(first, min(first + at_once, keys))]
-            connection.sendall(
-                b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n" % (len(n), n) + tail for n in names)
-            )
+            connection.sendall(b"".join(pack((b"SET", key, value)) for key in names))
             for _ in names:
                 if (reply := replies.readline()) != b"+OK\r\n":
                     raise EnvironmentFailed(

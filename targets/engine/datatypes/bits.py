@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.strings import STRING_BYTES_MAX
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE
 
 COMMANDS: Commands = Commands()

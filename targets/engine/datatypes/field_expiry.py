@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.hashes import fields_of, forget, settled
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE, wrong_number
 from targets.engine.values import Hash
 

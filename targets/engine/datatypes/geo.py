@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from harness.redis.resp import NIL_ARRAY, BadSyntax, Command, Error, Formatted, number_text
 from targets.engine.datatypes import geohash
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import floating, integer
-from targets.engine.resp import NIL_ARRAY, BadSyntax, Command, Error, Formatted, number_text
 from targets.engine.table import ONE
 from targets.engine.values import SortedSet
 

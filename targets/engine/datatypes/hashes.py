@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Pairs
 from targets.engine.datatypes.strings import add_long_double, parse_long_double
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, NOT_A_FLOAT, integer
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map, Pairs
 from targets.engine.table import ONE
 from targets.engine.values import Hash
 

@@ -18,9 +18,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, Final
 
+from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import printable
-from targets.engine.resp import OK, Command, Error, Simple
 from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()

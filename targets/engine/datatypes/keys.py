@@ -13,9 +13,9 @@ from __future__ import annotations
 import copy
 from typing import Any
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.table import ALL, ONE
 from targets.engine.values import KINDS, VectorSet
 

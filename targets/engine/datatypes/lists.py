@@ -18,10 +18,10 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
+from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, floating, integer
 from targets.engine.protocol import Blocked
-from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.table import ONE, counted_keys
 from targets.engine.values import List
 

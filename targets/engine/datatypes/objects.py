@@ -6,10 +6,10 @@ import sys
 from itertools import islice
 from typing import Any
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.encodings import is_integer
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.parsing import integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.values import Hash, SortedSet, Stream, Value
 
 COMMANDS: Commands = Commands()

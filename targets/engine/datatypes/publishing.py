@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.redis.resp import Command
 from targets.engine.execution import Call, Commands
 from targets.engine.protocol import Message
-from targets.engine.resp import Command
 from targets.engine.table import ONE
 
 COMMANDS: Commands = Commands()

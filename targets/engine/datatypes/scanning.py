@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from harness.redis.resp import BadSyntax, Command, Error, number_text
 from targets.engine.datatypes.keys import matches
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
-from targets.engine.resp import BadSyntax, Command, Error, number_text
 from targets.engine.table import ONE
 from targets.engine.values import KINDS, Hash, Set, SortedSet
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from harness.redis.resp import BadSyntax, Command, Error, Members
 from targets.engine.datatypes.hashes import random_members
 from targets.engine.datatypes.lists import NOT_POSITIVE
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
-from targets.engine.resp import BadSyntax, Command, Error, Members
 from targets.engine.table import ALL, ONE, counted_keys
 from targets.engine.values import Set
 

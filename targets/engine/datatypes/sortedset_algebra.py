@@ -6,11 +6,11 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.sets import cardinality_arguments
 from targets.engine.datatypes.sortedsets import shown, stored
 from targets.engine.execution import WRONG_TYPE, Call, Commands
 from targets.engine.parsing import floating, integer, printable
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE, counted_keys
 from targets.engine.values import Set, SortedSet
 

@@ -15,6 +15,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis.resp import NIL_ARRAY, BadSyntax, Command, Double, Error, Pairs
 from targets.engine.datatypes.hashes import random_count, random_members
 from targets.engine.datatypes.lists import (
     NOT_POSITIVE,
@@ -27,7 +28,6 @@ from targets.engine.datatypes.lists import (
 )
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import floating, integer
-from targets.engine.resp import NIL_ARRAY, BadSyntax, Command, Double, Error, Pairs
 from targets.engine.table import ONE, counted_keys
 from targets.engine.values import SortedSet
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from functools import cmp_to_key
 from typing import Any, NamedTuple
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import WRONG_TYPE, Call, Commands
 from targets.engine.parsing import floating, integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE
 from targets.engine.values import Hash, Set, SortedSet
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.datatypes.objects import AT_TWO
 from targets.engine.datatypes.streams import (
     entry,
@@ -24,7 +25,6 @@ from targets.engine.datatypes.streams import (
 )
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.table import ONE
 from targets.engine.values import (
     COUNT_MAX,

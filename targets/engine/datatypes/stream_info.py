@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.redis.resp import Command, Error, Map
 from targets.engine.datatypes.objects import AT_TWO
 from targets.engine.datatypes.stream_groups import lag
 from targets.engine.datatypes.streams import between, entry, id_text
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import Command, Error, Map
 from targets.engine.values import ENTRIES_READ_UNKNOWN, FIRST_ID, LAST_ID, Group, Stream
 
 COMMANDS: Commands = Commands()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from harness.redis.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error, RefusedInScript
 from targets.engine.datatypes.stream_groups import (
     mark_seen,
     read_after,
@@ -15,7 +16,6 @@ from targets.engine.datatypes.streams import after, before, between, entry, id_t
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer, printable
 from targets.engine.protocol import Blocked
-from targets.engine.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error, RefusedInScript
 from targets.engine.values import (
     COUNT_MAX,
     FIRST_ID,

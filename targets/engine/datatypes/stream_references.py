@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.streams import remove, stream_id
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE
 from targets.engine.values import COUNT_MAX, Group, Pending, Stream, StreamId
 

@@ -16,10 +16,10 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import integer
-from targets.engine.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.serialization import listpack
 from targets.engine.state import State
 from targets.engine.table import ONE, wrong_number

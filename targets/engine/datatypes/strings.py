@@ -14,9 +14,9 @@ from __future__ import annotations
 from fractions import Fraction
 from typing import Any, NamedTuple
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, NOT_A_FLOAT, integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.table import ALL, ONE
 
 COMMANDS: Commands = Commands()

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from harness.redis.resp import NIL_ARRAY, Map, Members, Simple
 from targets.engine.introspection.documentation import described, tips
 from targets.engine.introspection.permissions import categories_of
-from targets.engine.resp import NIL_ARRAY, Map, Members, Simple
 from targets.engine.table import CommandSpec
 
 Table = Mapping[bytes, CommandSpec[Any]]

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
 
+from harness.redis.resp import Map, Simple
 from targets.engine.introspection.syntax import GROUPS, RANDOM, UNORDERED
-from targets.engine.resp import Map, Simple
 
 Argument = dict[str, Any]
 _TYPES: Final = {

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.resp import Command
 from targets.engine.introspection.documentation import synopses
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 
 CATEGORIES: Final = (

@@ -8,10 +8,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from targets.engine.lua.interpreter import Interpreter
-from targets.engine.lua.libraries import Size
-from targets.engine.parsing import INT64
-from targets.engine.resp import (
+from harness.redis.resp import (
     BigNumber,
     ByName,
     Double,
@@ -23,6 +20,9 @@ from targets.engine.resp import (
     Simple,
     Verbatim,
 )
+from targets.engine.lua.interpreter import Interpreter
+from targets.engine.lua.libraries import Size
+from targets.engine.parsing import INT64
 
 DEPTH_MAX = 100  # of nested tables in a reply
 

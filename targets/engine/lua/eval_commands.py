@@ -6,11 +6,11 @@ import hashlib
 from collections.abc import Collection, Sequence
 from typing import Any
 
+from harness.redis.resp import OK, Command, Error, split_line
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.lua.interpreter import SOURCE_BYTES_MAX, Interpreter, borrowed
 from targets.engine.lua.scripts import FLAGS, Run, Script
 from targets.engine.parsing import NOT_AN_INTEGER, integer, printable
-from targets.engine.resp import OK, Command, Error, split_line
 from targets.engine.table import counted_keys
 
 COMMANDS: Commands = Commands()

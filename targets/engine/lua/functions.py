@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from lupa import lua51
 
+from harness.redis.resp import OK, Command, Error, Map, Members, Simple
 from targets.engine.datatypes.keys import matches
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.lua.conversion import to_lua
@@ -25,7 +26,6 @@ from targets.engine.lua.interpreter import SOURCE_BYTES_MAX, Interpreter, borrow
 from targets.engine.lua.scripts import FLAGS, Run, Script, why
 from targets.engine.parsing import printable
 from targets.engine.protocol import NEVER_MS
-from targets.engine.resp import OK, Command, Error, Map, Members, Simple
 from targets.engine.serialization import rdb
 from targets.engine.table import counted_keys, wrong_words
 from targets.engine.values import Function, Library

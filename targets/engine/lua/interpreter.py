@@ -25,8 +25,8 @@ from weakref import WeakKeyDictionary
 
 from lupa import lua51
 
+from harness.redis.resp import Error
 from targets.engine.lua.libraries import ELEMENTS_MAX, Tables, libraries
-from targets.engine.resp import Error
 from targets.engine.values import Library
 from targets.engine.version import Version, compatible_with
 

@@ -18,7 +18,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from targets.engine.resp import Error, number_text
+from harness.redis.resp import Error, number_text
 
 ELEMENTS_MAX = 500_000  # of what is encoded or decoded
 TABLE = 8  # elements

@@ -11,10 +11,10 @@ import random
 from collections.abc import Collection, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import Command, Error, to_resp2
 from targets.engine.execution import Call
 from targets.engine.lua.conversion import Result, to_lua
 from targets.engine.lua.interpreter import Interpreter
-from targets.engine.resp import Command, Error, to_resp2
 from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
 
 UNITS_MAX = 10_000_000

@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE
 from targets.engine.values import Array
 

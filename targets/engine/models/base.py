@@ -8,9 +8,9 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple, Self
 
 from harness.models.base import INCONSISTENT
+from harness.redis.resp import to_resp2
 from targets.engine.frozen import Deadline
 from targets.engine.models.replies import reply_of
-from targets.engine.resp import to_resp2
 from targets.engine.version import Version, names_version, version_named
 
 MAX_CACHED_STEPS: Final = 100_000

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from harness.redis.resp import BadSyntax, ConflictingOptions, Error
 from targets.engine.execution import Call
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.base import UNUSED_RNG
@@ -19,7 +20,6 @@ from targets.engine.models.replies import (
     is_shortened,
 )
 from targets.engine.protocol import Context
-from targets.engine.resp import BadSyntax, ConflictingOptions, Error
 from targets.engine.state import State
 from targets.engine.values import Set, SortedSet
 from targets.engine.words import bytes_of

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
+from harness.redis.resp import BadSyntax, Command
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call, Commands
 from targets.engine.models import arrays, vectors
@@ -18,7 +19,6 @@ from targets.engine.models.expiry import EXPIRY_RULES
 from targets.engine.models.options import OPTION_RULES
 from targets.engine.models.protocol import Keyspace, Sent
 from targets.engine.models.streams import STREAM_RULES
-from targets.engine.resp import BadSyntax, Command
 from targets.engine.table import ONE, merged
 from targets.engine.version import Version
 

@@ -12,11 +12,11 @@ import random
 from collections.abc import Iterable
 from typing import Final
 
+from harness.redis.resp import Command, encode
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.models.keyspace import Keyspace
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, encode
 from targets.engine.version import Version
 
 # Each command has one key, which is its first argument.

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from harness.redis.resp import Error
 from targets.engine.datatypes.hashes import forget
 from targets.engine.frozen import Deadline
 from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.models.replies import COUNTING, counts_time, is_error
 from targets.engine.parsing import integer
-from targets.engine.resp import Error
 from targets.engine.values import Hash, Value
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.frozen import Deadline, copied
 from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
@@ -35,7 +36,6 @@ from targets.engine.models.replies import (
 from targets.engine.models.streams import is_refused_in_script
 from targets.engine.models.unknown_keys import run_on_unknown_keys
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.values import Hash, Value

@@ -15,6 +15,7 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.lua.eval_commands import arguments, flags_of
 from targets.engine.lua.functions import bodies_of
@@ -33,7 +34,6 @@ from targets.engine.models.changes import unnoticed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, Times
 from targets.engine.models.protocol import NEVER_MS
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error
 from targets.engine.state import State
 from targets.engine.table import CommandSpec, find
 from targets.engine.values import Hash, Stream

@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Final
 
+from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.choices import is_determined
 from targets.engine.models.protocol import Keyspace, Sent
 from targets.engine.models.replies import in_any_order, is_error
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error
 from targets.engine.values import Set, SortedSet
 
 _BY_DIGEST: Final = (b"IFDEQ", b"IFDNE")

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
+from harness.redis.resp import Error
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
@@ -28,7 +29,6 @@ from targets.engine.models.scripted import FUNCTION, SCRIPTS, Programs, Scripted
 from targets.engine.models.transfers import Transfers
 from targets.engine.models.values import Given, given, shown
 from targets.engine.models.waits import alone, served
-from targets.engine.resp import Error
 from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, Stream, Value

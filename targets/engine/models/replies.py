@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.resp import Error
 from targets.engine.introspection.syntax import UNORDERED
-from targets.engine.resp import Error
 from targets.engine.words import LONG, shortened
 
 FIELDS_SLACK_MS: Final = 60_000  # of the deadlines of fields, which are far away

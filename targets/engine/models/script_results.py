@@ -6,12 +6,12 @@ import random
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.lua.static_analysis import analysed
 from targets.engine.models.keyspace import Keyspace
 from targets.engine.models.lua import keys_named
 from targets.engine.protocol import Context
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import find
 
 

@@ -20,13 +20,13 @@ from harness.history.script_events import (
     decoded_call,
     may_raise,
 )
+from harness.redis.resp import Command
 from targets.engine.lua.static_analysis import analysed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
 from targets.engine.models.lua import Interpretation, Program, Table, keys_named, writable
 from targets.engine.models.replies import as_today, is_error
 from targets.engine.models.script_results import predicted_results
 from targets.engine.models.transfers import TRANSFERRING, Transfers
-from targets.engine.resp import Command
 from targets.engine.table import find
 from targets.engine.values import Hash
 from targets.engine.words import bytes_of, encoded

@@ -23,6 +23,7 @@ from itertools import chain, combinations
 from typing import Any, Final, NamedTuple
 
 from harness.models.base import INCONSISTENT, unknown_operation
+from harness.redis.resp import BadSyntax, Error, to_resp2
 from targets.engine.commands import commands_of
 from targets.engine.contents import Contents, contents_of, told_states
 from targets.engine.execution import Call
@@ -60,7 +61,6 @@ from targets.engine.models.replies import (
 )
 from targets.engine.parsing import integer
 from targets.engine.protocol import Context
-from targets.engine.resp import BadSyntax, Error, to_resp2
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.version import (

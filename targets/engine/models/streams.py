@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis.resp import Command, Error, RefusedInScript
 from targets.engine.datatypes.stream_reads import SERVED_AT_ONCE, read_options
 from targets.engine.datatypes.streams import (
     AddOptions,
@@ -42,7 +43,6 @@ from targets.engine.models.uncertain_streams import (
 )
 from targets.engine.parsing import INT64, integer
 from targets.engine.protocol import Context
-from targets.engine.resp import Command, Error, RefusedInScript
 from targets.engine.values import FIRST_ID, LAST_ID, Group, Stream, StreamId
 from targets.engine.words import shortened
 

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final
 
+from harness.redis.resp import Command
 from targets.engine.frozen import Deadline, Frozen
 from targets.engine.models.keyspace import Copy, Keyspace, Times, decoded
 from targets.engine.models.replies import is_error, reply_of
-from targets.engine.resp import Command
 from targets.engine.serialization import rdb
 from targets.engine.values import VectorSet
 from targets.engine.words import encoded

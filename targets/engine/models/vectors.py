@@ -12,10 +12,10 @@ import struct
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call, Commands
 from targets.engine.models.protocol import Keyspace, Sent
 from targets.engine.parsing import floating, integer
-from targets.engine.resp import BadSyntax, Command, Error
 from targets.engine.table import ONE
 from targets.engine.values import VectorSet
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from targets.engine.resp import Command, number_text
+from harness.redis.resp import Command, number_text
 from targets.engine.serialization.rdb import dump
 from targets.engine.state import State
 from targets.engine.values import Hash, Set, SortedSet, Value

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.redis.resp import OK, BadSyntax, Command, ConflictingOptions, Error
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
-from targets.engine.resp import OK, BadSyntax, Command, ConflictingOptions, Error
 from targets.engine.serialization import rdb
 from targets.engine.table import ONE
 

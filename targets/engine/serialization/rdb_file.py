@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from harness.redis.resp import Error
 from targets.engine.lua import functions
-from targets.engine.resp import Error
 from targets.engine.serialization import rdb
 from targets.engine.serialization.rdb import Malformed, Reader
 from targets.engine.state import State

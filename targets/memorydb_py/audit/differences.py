@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from harness.db import DifferentKey
+from harness.redis.resp import Command, Error, number_text
 from targets.engine.protocol import NEVER_MS, Context, Outcome
-from targets.engine.resp import Command, Error, number_text
 from targets.memorydb_py.audit.reconstruction import AuditableEngine
 
 SHOWN = 80  # characters of a value

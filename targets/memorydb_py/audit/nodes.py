@@ -11,8 +11,8 @@ import redis.exceptions as rx
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
+from harness.redis.resp import Command
 from targets.control import ControlPath
-from targets.engine.resp import Command
 from targets.memorydb_py.audit.differences import Held
 from targets.memorydb_py.node.restricted import DIGEST
 from targets.memorydb_py.topology import Shards

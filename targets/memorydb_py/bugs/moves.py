@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from harness.redis.resp import Command
 from targets.bugs import Bugs, Hit, Right
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 from targets.memorydb_py import entries
 from targets.memorydb_py.node.moving.exports import Exports

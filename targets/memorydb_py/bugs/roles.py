@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 
+from harness.redis.resp import Command
 from targets.bugs import Bugs, Hit, Right
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.memorydb_py.node.appends import Appends
 from targets.memorydb_py.node.election import Election, Won
 from targets.memorydb_py.node.lease import MS

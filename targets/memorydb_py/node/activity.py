@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from harness.host import Host
-from targets.engine.resp import Command, Error, Simple
+from harness.redis.resp import Command, Error, Simple
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings

@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 from harness.points import sometimes
+from harness.redis.resp import Command, Error
 from targets.engine.protocol import Engine, Estimating
-from targets.engine.resp import Command, Error
 from targets.engine.table import FUNCTIONS, ONE, CommandSpec, find, unknown, wrong_number
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.channels import refused_to_listener

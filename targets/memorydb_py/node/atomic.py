@@ -7,8 +7,8 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import NIL_ARRAY, OK, Command
 from targets.engine.protocol import NEVER_MS, Engine, Outcome
-from targets.engine.resp import NIL_ARRAY, OK, Command
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.admission import Admission

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from harness.points import sometimes
+from harness.redis.resp import Error
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
-from targets.engine.resp import Error
 from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.shard import Shard

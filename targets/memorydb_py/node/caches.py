@@ -17,8 +17,8 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Protocol
 
 from harness.points import sometimes
+from harness.redis.resp import Push
 from targets.engine.protocol import Outcome
-from targets.engine.resp import Push
 from targets.memorydb_py.node.connection import Connection, Tracking
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.slots.moves import FLUSHES

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from harness.redis.resp import Error, Push
 from targets.engine.datatypes.keys import matches
 from targets.engine.protocol import Message
-from targets.engine.resp import Error, Push
 from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection
 

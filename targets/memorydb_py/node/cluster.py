@@ -18,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 
 from harness.host import Address
-from targets.engine.resp import Error
+from harness.redis.resp import Error
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.slots.hashing import SLOTS

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import Any
 
-from targets.engine.resp import Error, Push, Simple, encode
+from harness.redis.resp import Error, Push, Simple, encode
 from targets.memorydb_py.node.access.users import User
 from targets.servers.session import Server, Session
 

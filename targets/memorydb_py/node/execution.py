@@ -11,8 +11,8 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import Command
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import READONLY, Admission

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 
 from harness.host import Host
+from harness.redis.resp import Command, encode
 from targets.engine.protocol import Engine, PlainStrings
-from targets.engine.resp import Command, encode
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.tracker import Tracker
 from targets.servers.session import WRITE_BYTES

@@ -13,9 +13,9 @@ from typing import Any
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import Command, Error
 from targets.engine.encodings import DEFAULT
 from targets.engine.protocol import Adjustable, Engine, Outcome
-from targets.engine.resp import Command, Error
 from targets.engine.table import CommandSpec, find, merged
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.interface import Directory, TransactionLog

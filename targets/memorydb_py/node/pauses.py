@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from harness.redis.resp import Command
 from targets.engine.protocol import Engine, Scripted
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.connection import Connection
 

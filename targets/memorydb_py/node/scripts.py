@@ -24,10 +24,10 @@ from greenlet import getcurrent, greenlet
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.lua.functions import statistics
 from targets.engine.lua.scripts import READ_ONLY
 from targets.engine.protocol import Context, Engine, Outcome, Scripted
-from targets.engine.resp import OK, Command, Error, Map
 from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.activity import Activity

@@ -15,8 +15,8 @@ from operator import itemgetter
 from typing import Any, Protocol
 
 from harness.host import Host
+from harness.redis.resp import Command, Error, encode
 from targets.engine.protocol import Context, Engine, PlainStrings
-from targets.engine.resp import Command, Error, encode
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import Admission

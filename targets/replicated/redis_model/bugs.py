@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from harness.redis.resp import Command, RequestParser, pack
 from targets.bugs import Bugs, Hit, Right
-from targets.engine.resp import Command, RequestParser, pack
 from targets.replicated.redis_model.node import Node
 from targets.replicated.redis_model.persistence import NAME, AppendOnlyFile
 from targets.replicated.redis_model.replication import Primary, ReplicaSession, Stream

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from harness.points import sometimes
+from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, Command, Error, Simple
 from targets.engine.table import Table
 from targets.replicated.redis_model.node import Node, Run
 from targets.replicated.redis_model.replication import Link, ReplicaSession

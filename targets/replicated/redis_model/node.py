@@ -11,9 +11,9 @@ from typing import Any
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import NIL_ARRAY, Command, Error, RequestParser, pack
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.resp import NIL_ARRAY, Command, Error, RequestParser, pack
 from targets.engine.table import CommandSpec, find, merged, unknown, wrong_number
 from targets.replicated.redis_model.persistence import AppendOnlyFile
 from targets.replicated.redis_model.replication import Link, Primary, ReplicaSession, Stream

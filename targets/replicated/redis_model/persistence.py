@@ -9,7 +9,7 @@ from typing import Literal
 
 from harness.host import Host
 from harness.points import sometimes
-from targets.engine.resp import Command, RequestParser, pack
+from harness.redis.resp import Command, RequestParser, pack
 
 NAME = "appendonly.aof"
 _REWRITTEN = "temp-rewrite.aof"

@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from harness.host import Address, Host
 from harness.points import sometimes
-from targets.engine.resp import Command, Error, RequestParser, pack
+from harness.redis.resp import Command, Error, RequestParser, pack
 from targets.replicated.redis_model.persistence import TransactionGrouper
 from targets.servers.session import Server, Session
 

@@ -14,10 +14,10 @@ from harness.checkers.witness import witnesses
 from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
+from harness.redis.resp import to_resp2
 from targets.engine.models.sequential import CommandModel, _texts
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.resp import to_resp2
 
 SCRIPT = "return redis.call('SET', KEYS[1], redis.call('STRLEN', ARGV[1]))"
 keys = st.sampled_from("abcde")

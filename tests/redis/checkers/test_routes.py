@@ -20,9 +20,9 @@ from harness.history.record import Verdict
 from harness.history.recorded import Recorded
 from harness.redis.client import ConnectFailed
 from harness.redis.probes.routes import routes
+from harness.redis.resp import Error
 from harness.results import plan_run
 from harness.spec import Spec
-from targets.engine.resp import Error
 from targets.memorydb_py.node.admission import Admission
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.commands import cluster as commands

@@ -19,9 +19,9 @@ from harness.errors import Unreachable, UsageError
 from harness.history import Op
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
-from harness.redis.application.recording.resp import error_of
 from harness.redis.client import Credentials, DatabaseClient, RedisConnection, connection, parsers
 from harness.redis.probes import routes
+from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.discovery import asker
 from targets.replicated.guides import ClusterGuide
@@ -173,4 +173,4 @@ def test_the_proxy_and_the_recorder_accept_any_error() -> None:
     names.add("n1", ["n1"], 1, ("public", 2))
     for error in error_replies(4, 500):
         assert names.renamed("n1", error).startswith(error.split(b" ")[0])
-        assert error_of(error) is not None
+        assert error_text(error) is not None

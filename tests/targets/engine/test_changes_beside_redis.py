@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from harness.history.columns import freeze
-from harness.redis.application.recording.resp import reply_of, shaped
+from harness.redis.application.recording.replies import shaped
+from harness.redis.resp import decode
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.live import Redis, redis_server
 
@@ -71,7 +72,7 @@ class Both:
         self.keyspace = MODEL.keyspace(unknown)
 
     def say(self, words, *, told=True):
-        reply = reply_of(self.redis.call(*words))
+        reply = decode(self.redis.call(*words))
         if told:
             seen = freeze(MODEL.reply_to("write", words, shaped(words[0].encode(), reply)))
             assert self.keyspace.execute("write", (words, seen, NOW, NOW + 1), True), (words, seen)

@@ -13,9 +13,9 @@ from typing import Any
 import hiredis
 import pytest
 
+from harness.redis.resp import Error, encode
 from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.introspection.documentation import arguments, synopses
-from targets.engine.resp import Error, encode
 from targets.engine.serialization.digest import digest
 from targets.engine.state import State
 from tests.support.command_shapes import LEFT_OUT, SHAPES, Shapes

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
+from harness.redis.resp import Error
 from targets.engine.protocol import NEVER_MS
-from targets.engine.resp import Error
 from targets.engine.serialization import rdb, rdb_file
 from targets.engine.serialization.digest import digest
 from targets.engine.state import State

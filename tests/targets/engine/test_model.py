@@ -14,6 +14,7 @@ from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
 from harness.pipeline import execute as execute_run
+from harness.redis.resp import to_resp2
 from harness.redis.workloads.command_arguments import HOMES
 from harness.redis.workloads.command_docs import Documented, read_docs
 from harness.redis.workloads.command_generator import LONG_TIMES, Drawer
@@ -22,7 +23,6 @@ from harness.spec import Spec
 from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.models.base import AnyOf
 from targets.engine.models.sequential import TIME_MS, CommandModel, reply_of
-from targets.engine.resp import to_resp2
 from targets.engine.state import State
 from targets.engine.version import Version
 from targets.memorydb_py.node.commands import command as command_table

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
+from harness.redis.resp import BadSyntax, ConflictingOptions, Error, RefusedInScript, encode
 from targets.engine.parsing import integer
 from targets.engine.protocol import Context, Digestible, Engine, PlainStrings, Restorable
 from targets.engine.python import PythonEngine
-from targets.engine.resp import BadSyntax, ConflictingOptions, Error, RefusedInScript, encode
 from targets.engine.table import Table, find, merged, unknown
 
 NOW = 1_700_000_000_000

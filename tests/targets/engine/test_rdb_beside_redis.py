@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from targets.engine.resp import encode
+from harness.redis.resp import encode
 from targets.engine.serialization import rdb_file
 from targets.engine.serialization.digest import digest
 from targets.engine.serialization.rdb import crc64

@@ -10,7 +10,8 @@ import time
 import pytest
 
 from harness.history.columns import freeze
-from harness.redis.application.recording.resp import reply_of, shaped
+from harness.redis.application.recording.replies import shaped
+from harness.redis.resp import decode
 from targets.engine.frozen import Frozen, copied
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.exploration import seeds
@@ -149,9 +150,7 @@ class Recording:
         if data.startswith(b"-ERR"):
             return True
         self.ids += re.findall(r"\d+-\d+", data.decode("latin-1"))[-3:]
-        seen = freeze(
-            self.model.reply_to("write", words, shaped(words[0].encode(), reply_of(data)))
-        )
+        seen = freeze(self.model.reply_to("write", words, shaped(words[0].encode(), decode(data))))
         self.log.append(f"{' '.join(words)} -> {seen}{'' if answered else ' (not seen)'}")
         value = words, seen if answered else None, called, returned
         return self.keyspace.execute("write", value, answered)
@@ -218,7 +217,7 @@ def test_the_final_read_contradicts_a_lost_write(server):
 def test_restore_is_followed(server):
     both = Recording(server)
     both.send("RPUSH o a b")
-    payload = reply_of(both.redis.call("DUMP", "o"))
+    payload = decode(both.redis.call("DUMP", "o"))
     words = "RESTORE", "k", "0", (payload.decode("latin-1"),)
     assert both.keyspace.execute("write", (words, "OK", 0, 1), True)
     assert list(both.keyspace.state.values[b"k"]) == [b"a", b"b"]

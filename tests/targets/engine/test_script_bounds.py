@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from harness.redis.resp import Error
 from targets.engine.lua.interpreter import MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, forget
 from targets.engine.lua.scripts import SECONDS_MAX, UNITS_MAX
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Error
 from targets.engine.served import served_by
 from targets.engine.version import REFERENCE, Version
 from tests.support.exploration import EXPLORING

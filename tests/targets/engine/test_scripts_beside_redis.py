@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from targets.engine.resp import encode
+from harness.redis.resp import encode
 from targets.engine.state import State
 from tests.support.engine import execute
 from tests.support.live import Redis

@@ -9,8 +9,8 @@ from typing import Any
 
 import hiredis
 
+from harness.redis.resp import pack
 from harness.simulation.process import Process
-from targets.engine.resp import pack
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.context import NodeContext

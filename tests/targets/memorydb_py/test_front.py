@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.redis.bench import servers
-from targets.engine.resp import pack
+from harness.redis.resp import pack
 from targets.servers.front import AVAILABLE
 from tests.support.command_shapes import KEYS, SHAPES, Shapes
 from tests.support.conditions import wait_until

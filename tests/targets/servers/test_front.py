@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from targets.engine.resp import Simple, pack
+from harness.redis.resp import Simple, pack
 from targets.servers.front import AVAILABLE, Front
 from targets.servers.session import Session
 from targets.servers.statistics import Statistics

@@ -33,9 +33,9 @@ from harness.redis.application.recording.performed import (
     Collected,
     Performed,
 )
-from harness.redis.application.recording.resp import Words
 from harness.redis.application.recording.sessions import Sent, Session
 from harness.redis.application.recording.values import Long, word_of
+from harness.redis.resp import Command
 
 BATCH: Final = 256  # operations that are sorted together; few enough to stay in the CPU cache
 # Commands that may read or change keys that they do not name.
@@ -271,6 +271,6 @@ class StreamingVerifier:
         ]
 
 
-def _whole(words: Sequence[Any], sent: dict[int, Words]) -> tuple[Any, ...]:
+def _whole(words: Sequence[Any], sent: dict[int, Command]) -> tuple[Any, ...]:
     """Return the arguments of a command with the long ones in full."""
     return tuple([word_of(sent[w.at][w.index]) if type(w) is Long else w for w in words])

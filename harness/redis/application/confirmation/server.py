@@ -17,11 +17,10 @@ from typing import IO, Any, Final
 from harness.history.application_events import TrafficSeen
 from harness.history.script_events import as_sent, call_number, decoded_call
 from harness.redis.application.checking.operations import Done
-from harness.redis.application.recording.final_read import packed, reply_from
 from harness.redis.application.recording.performed import KEYLESS, SWEEPING
-from harness.redis.application.recording.resp import Words, reply_of
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import commands_in
+from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0
 _NEVER_SENT: Final = KEYLESS | SWEEPING | {b"MIGRATE", b"MOVE", b"RESTORE-ASKING"}
@@ -43,10 +42,10 @@ class _Connection:
         with connection:  # the stream keeps it open
             self._stream: IO[bytes] = connection.makefile("rwb")  # type: ignore[assignment]
 
-    def send(self, *commands: Words) -> list[Any]:
-        self._stream.write(b"".join(map(packed, commands)))
+    def send(self, *commands: Command) -> list[Any]:
+        self._stream.write(b"".join(map(pack, commands)))
         self._stream.flush()
-        return [reply_of(reply_from(self._stream)) for _ in commands]
+        return [decode(read_reply(self._stream)) for _ in commands]
 
     def close(self) -> None:
         self._stream.close()
@@ -175,7 +174,7 @@ class FreshServer:
             self._library = source if type(self._main.send(*commands)[1]) is bytes else None
         return self._library is not None
 
-    def _request(self, words: Sequence[Any], recorded: Any) -> Words:
+    def _request(self, words: Sequence[Any], recorded: Any) -> Command:
         """Return the command to send in place of a recorded command."""
         command = [_bytes(word) for word in as_sent(words)]
         if command[0].startswith(b"EVALSHA"):

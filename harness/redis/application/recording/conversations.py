@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.redis.application.recording.resp import Words, reply_of
+from harness.redis.resp import Command, decode
 from harness.topology import slot_of
 
 # Pub/sub messages in RESP2, which has no type for pushes.
@@ -38,7 +38,7 @@ _STATEFUL: Final = frozenset(
 )  # fmt: skip
 _REPLICATING: Final = frozenset({b"SYNC", b"PSYNC"})
 _PUSH: Final = ord(">")
-Trace = Sequence[Words]
+Trace = Sequence[Command]
 
 
 class Exchange(msgspec.Struct, gc=False):
@@ -51,7 +51,7 @@ class Exchange(msgspec.Struct, gc=False):
     None if they were not observed completely."""
 
     name: bytes
-    words: Words
+    words: Command
     called: int
     at: int
     returned: int = 0
@@ -88,7 +88,7 @@ class Conversation:
         # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
         self._unsubscribed: Exchange | None = None
 
-    def asked(self, words: Words, time: int, at: int) -> None:
+    def asked(self, words: Command, time: int, at: int) -> None:
         """Note a command of the application. `at`: the file offset of its frame."""
         name = words[0].upper()
         if name in _REPLICATING:
@@ -136,7 +136,7 @@ class Conversation:
     def _is_confirmation(self, data: bytes) -> bool:
         """Return whether data confirms a change of subscriptions. In other states, an array of the
         same form is an ordinary reply."""
-        if not _CONFIRMATION.match(data) or type(reply_of(data)[2]) is not int:
+        if not _CONFIRMATION.match(data) or type(decode(data)[2]) is not int:
             return False
         if data[0] == _PUSH or self._listens() or self._unsubscribed:
             return True
@@ -148,7 +148,7 @@ class Conversation:
 
     def _confirm(self, data: bytes, time: int) -> None:
         """Note a confirmation, and complete the pending command if this is its last channel."""
-        kind, channel, _ = reply_of(data)
+        kind, channel, _ = decode(data)
         name, asked = kind.upper(), self._asked
         if any(each.name == name for each in asked):  # CLIENT REPLY does not suppress confirmations
             while asked[0].name != name and self._is_silent(asked[0], data):
@@ -283,7 +283,7 @@ class Conversation:
         """End the transaction, and apply the stateful commands that succeeded in it."""
         queued, self._queued = self._queued if self._in_multi else [], []
         self._in_multi = False
-        results = reply_of(data) if queued else None
+        results = decode(data) if queued else None
         if type(results) is not list:
             return
         for index, exchange in queued:

@@ -31,15 +31,15 @@ from harness.redis.application.recording.frames import (
     heard,
 )
 from harness.redis.application.recording.performed import ANY
-from harness.redis.application.recording.resp import Words, reply_of
+from harness.redis.resp import Command, decode, pack, read_reply
 
 Key = tuple[int, bytes]  # database and name
-Read = tuple[bytes, Words]  # a key, and a command that reads some of its state
+Read = tuple[bytes, Command]  # a key, and a command that reads some of its state
 _NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB index is out of")
 FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
 AT_ONCE: Final = 200  # commands in one pipeline
 FIELDS_AT_ONCE: Final = 1000  # hash fields in one HPTTL
-_VALUE_READS: Final[Mapping[bytes, Words]] = {
+_VALUE_READS: Final[Mapping[bytes, Command]] = {
     b"+string\r\n": (b"GET",),
     b"+hash\r\n": (b"HGETALL",),
     b"+list\r\n": (b"LRANGE", b"0", b"-1"),
@@ -87,8 +87,8 @@ def read_all(
 
 
 def _next_reads(
-    key: bytes, command: Words, reply: bytes, unsupported: Container[bytes]
-) -> Iterator[Words]:
+    key: bytes, command: Command, reply: bytes, unsupported: Container[bytes]
+) -> Iterator[Command]:
     """Yield the commands that read the state which a successful reply has revealed."""
     if command[0] == b"TYPE" and reply in _VALUE_READS:
         name, *arguments = _VALUE_READS[reply]
@@ -102,20 +102,20 @@ def _next_reads(
         elif name == b"VRANGE":
             yield b"VCARD", key
     elif command[0] == b"VCARD" and b"VRANGE" in unsupported:  # before Redis 8.4
-        if type(count := reply_of(reply)) is int:
+        if type(count := decode(reply)) is int:
             yield b"VRANDMEMBER", key, b"%d" % count
     elif command[0] in (b"VRANGE", b"VRANDMEMBER"):
-        for element in _array(reply_of(reply)):
+        for element in _array(decode(reply)):
             if type(element) is bytes:
                 yield b"VEMB", key, element
                 yield b"VGETATTR", key, element
     elif command[0] == b"HGETALL" and b"HPTTL" not in unsupported:
-        fields = [field for field in _array(reply_of(reply))[::2] if type(field) is bytes]
+        fields = [field for field in _array(decode(reply))[::2] if type(field) is bytes]
         for first in range(0, len(fields), FIELDS_AT_ONCE):
             some = fields[first : first + FIELDS_AT_ONCE]
             yield b"HPTTL", key, b"FIELDS", b"%d" % len(some), *some
     elif command[:2] == (b"XINFO", b"GROUPS"):
-        for group in map(_array, _array(reply_of(reply))):
+        for group in map(_array, _array(decode(reply))):
             group_name, pending = _field(group, b"name"), _field(group, b"pending")
             if type(group_name) is bytes and type(pending) is int:
                 # One more than there are, so that the reply shows that it is complete.
@@ -161,7 +161,7 @@ class _Reader:
         keys = dict.fromkeys(names)
         if ANY in keys:
             (listed,) = yield from self._pipeline([(b"KEYS", b"*")])
-            if type(found := reply_of(listed)) is list:
+            if type(found := decode(listed)) is list:
                 keys.update((key, None) for key in found if type(key) is bytes)
             else:
                 errors[ANY] = _text(listed)
@@ -190,17 +190,17 @@ class _Reader:
                         more.append((key, following))
             yield from self._read(more, errors)
 
-    def _pipeline(self, commands: Sequence[Words]) -> Generator[Batch, None, list[bytes]]:
+    def _pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:
         """Send commands, yield their frames and return the raw replies.
 
         Frames are yielded after the last reply, so the consumer's work does not lengthen the
         operations. Optional commands that the server lacks get no frames: they would count as
         failures of the application.
         """
-        number, requests = self._number, [packed(command) for command in commands]
+        number, requests = self._number, [pack(command) for command in commands]
         called = time.monotonic_ns()
         self._server.sendall(b"".join(requests))
-        replies = [reply_from(self._replies) for _ in requests]
+        replies = [read_reply(self._replies) for _ in requests]
         returned = time.monotonic_ns()
         recorded = replies
         if any(map(_is_error, replies)):
@@ -213,28 +213,5 @@ class _Reader:
         return replies
 
 
-def _is_unsupported(command: Words, reply: bytes) -> bool:
+def _is_unsupported(command: Command, reply: bytes) -> bool:
     return reply.startswith(_UNKNOWN) and command[0] in _OPTIONAL
-
-
-def packed(command: Sequence[bytes]) -> bytes:
-    """Encode a command in RESP."""
-    if len(command) == 2:  # most commands of the final read
-        name, key = command
-        return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(key), key)
-    request = [b"*%d\r\n" % len(command)]
-    for word in command:
-        request.append(b"$%d\r\n%b\r\n" % (len(word), word))
-    return b"".join(request)
-
-
-def reply_from(replies: IO[bytes]) -> bytes:
-    """Return the next reply in RESP2, as it came. Raises OSError."""
-    head = replies.readline()
-    if head[-2:] != b"\r\n":
-        raise ConnectionResetError("the server closed the connection")
-    if head[0] not in b"$*" or head[1] in b"-":  # a single line, or null
-        return head
-    if head[0] in b"$":
-        return head + replies.read(int(head[1:]) + 2)
-    return head + b"".join([reply_from(replies) for _ in range(int(head[1:]))])

@@ -11,8 +11,8 @@ import re
 from collections.abc import Container
 from typing import Any, Final, NamedTuple
 
-from harness.redis.application.recording.resp import Words
 from harness.redis.application.recording.values import word_of
+from harness.redis.resp import Command
 
 CHANGING: Final = frozenset({b"DELETE", b"FLUSH", b"LOAD", b"RESTORE"})
 LISTING: Final = (b"FUNCTION", b"LIST", b"WITHCODE")
@@ -35,7 +35,7 @@ class Load(NamedTuple):
     functions: Container[bytes] | None
 
 
-def change_of(words: Words) -> tuple[Any, ...] | None:
+def change_of(words: Command) -> tuple[Any, ...] | None:
     """Return a command that changes libraries as an operation; None if it cannot be modelled."""
     action = words[1].upper()
     if action == b"LOAD" and (name := _NAME.match(words[-1])):

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.redis.application.recording.resp import Words
+from harness.redis.resp import Command
 
 LISTING: Final = frozenset({b"DBSIZE", b"KEYS", b"RANDOMKEY", b"WAIT"})
 SCAN: Final = b"SCAN"
@@ -39,7 +39,7 @@ class Iterations:
         return sum(each.replies for each in self._open.values())
 
     def take(
-        self, place: tuple[str, int], words: Words, reply: Any, called: int
+        self, place: tuple[str, int], words: Command, reply: Any, called: int
     ) -> Iteration | None:
         """Take a reply to SCAN; return the iteration if it ends with that. `place`: the node, and
         the database."""

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import IO, Final, NamedTuple
 
 from harness.redis.application.recording.conversations import Exchange, Trace
-from harness.redis.application.recording.resp import Words, words_of
+from harness.redis.resp import Command, unpack
 
 GAP: Final = b"\r\n+gap\r\n"  # written where the observer lost its connection
 CLOSED: Final = b"+closed\r\n"  # written where the server closed it after a complete write
@@ -164,7 +164,7 @@ class Monitored:
                 return time_ns
         return returned
 
-    def traces(self, exchange: Exchange, calls: Sequence[Words]) -> list[Trace] | None:
+    def traces(self, exchange: Exchange, calls: Sequence[Command]) -> list[Trace] | None:
         """Return the commands that each script call of an exchange executed; None if any is not
         certain. For an answered exchange, call this after `executed_ns`."""
         self._output.read_past(exchange.returned)
@@ -173,9 +173,9 @@ class Monitored:
             return None
         return [trace for trace in found if trace is not None]
 
-    def _trace(self, exchange: Exchange, call: Words) -> Trace | None:
+    def _trace(self, exchange: Exchange, call: Command) -> Trace | None:
         scripts, earliest = self._scripts, exchange.called - RESOLUTION_NS
-        while scripts and words_of(scripts[0].arguments) != call:
+        while scripts and unpack(scripts[0].arguments) != call:
             if scripts[0].time_ns >= earliest:
                 return None
             scripts.popleft()
@@ -191,7 +191,7 @@ class Monitored:
             self._output.read_rest(script, exchange.returned)
         if not in_time or not (script.ended or script.continued_ns > exchange.returned):
             return None
-        return [words_of(command) for command in script.commands]
+        return [unpack(command) for command in script.commands]
 
 
 class Monitor:

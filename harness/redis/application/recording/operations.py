@@ -25,12 +25,12 @@ from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryB
 from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
 from harness.redis.application.recording.ordering import Operations
 from harness.redis.application.recording.performed import ANY, Collected, Performed
-from harness.redis.application.recording.resp import Words, words_of_each
 from harness.redis.application.recording.roles import Primaries, find_replicas
 from harness.redis.application.recording.sampling import Sampler, StreamingCheck
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.sessions import Session
 from harness.redis.application.recording.values import Values
+from harness.redis.resp import Command, unpack_all
 
 NAMED: Final = 20  # commands and reasons in what is said of the whole
 LONG: Final = 80  # characters of each reason
@@ -77,7 +77,7 @@ class _Connection:
         self._check = None if connections.sampler is None else connections.sampler.check
         # Operations whose replies the application has not received yet, with the reply's number.
         self._unheard: deque[tuple[int, Performed]] = deque()
-        self._queued_scripts: list[Words] = []
+        self._queued_scripts: list[Command] = []
 
     def heard(self, replies: int) -> None:
         while self._unheard and self._unheard[0][0] <= replies:
@@ -180,7 +180,7 @@ class _Connections:
         if kind == REQUEST and connection is not None:
             connection.time, asked = time, connection.conversation.asked
             self.commands += len(batch.data)
-            for data, words in zip(batch.data, words_of_each(batch.data), strict=True):
+            for data, words in zip(batch.data, unpack_all(batch.data), strict=True):
                 if words:
                     asked(words, time, at)
                 at += HEAD_BYTES + len(data)

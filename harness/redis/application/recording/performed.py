@@ -24,8 +24,7 @@ from harness.redis.application.recording import libraries
 from harness.redis.application.recording.conversations import Exchange, Trace
 from harness.redis.application.recording.keys import Keys
 from harness.redis.application.recording.listings import LISTING, SCAN, Iterations
-from harness.redis.application.recording.replies import Replies
-from harness.redis.application.recording.resp import Words, error_of, reply_of, shaped
+from harness.redis.application.recording.replies import Replies, shaped
 from harness.redis.application.recording.scripts import (
     BY_TEXT,
     FLUSHALL,
@@ -38,6 +37,7 @@ from harness.redis.application.recording.sessions import Sent, Session, Watch
 from harness.redis.application.recording.shapes import misshapen
 from harness.redis.application.recording.values import LONG, Long, commands_in, with_long, word_of
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
+from harness.redis.resp import Command, decode, error_text
 
 # Errors that are results: the server has executed the command, and the model knows them.
 _RESULTS: Final = frozenset({"ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "BUSYKEY", "INVALIDOBJ"})
@@ -297,7 +297,7 @@ class Collected:
         name, words = exchange.name, sent.words
         if (name not in LISTING and name != SCAN) or exchange.reply is None:
             return False
-        reply = reply_of(exchange.reply)
+        reply = decode(exchange.reply)
         if type(reply) is dict:
             return False
         use = Use("read", (self.keys.number(sent.database, ANY),), False)
@@ -350,7 +350,7 @@ class Collected:
         return made.type != "fail"
 
     def _function(
-        self, session: Session, exchange: Exchange, words: Words, place: int | None
+        self, session: Session, exchange: Exchange, words: Command, place: int | None
     ) -> None:
         """Note a command FUNCTION that changes or lists the libraries."""
         action = words[1].upper()
@@ -368,7 +368,7 @@ class Collected:
             elif action == b"RESTORE":
                 self.scripts.loads.append(libraries.Load(period, None, None))
         elif tuple(map(bytes.upper, words)) == libraries.LISTING and place is None:
-            reply = libraries.listed(exchange.reply and reply_of(exchange.reply))
+            reply = libraries.listed(exchange.reply and decode(exchange.reply))
             if reply is not None:
                 use = Use("read", self._libraries(), False)
                 made = _performed(use, tuple(map(word_of, libraries.LISTING)), session, exchange)
@@ -377,7 +377,7 @@ class Collected:
     def _libraries(self) -> tuple[int, ...]:
         return (self.keys.number(LIBRARIES_DATABASE, LIBRARIES_KEY),)
 
-    def _note_elsewhere(self, commands: Sequence[Words], here: Performed) -> None:
+    def _note_elsewhere(self, commands: Sequence[Command], here: Performed) -> None:
         """Note that the commands of an operation may have changed keys of other databases, too."""
         for words in commands if here.type != "fail" else ():
             if (target := _target(words)) is not None:
@@ -393,17 +393,17 @@ class Collected:
         self.operations.append(made)
         made.type, made.error, done = _outcome(exchange, form, writes=made.writes)
         if form == "script" and made.writes and not done and exchange.reply is not None:
-            done = self._settle_script_error(made, exchange, error_of(exchange.reply) or "")
+            done = self._settle_script_error(made, exchange, error_text(exchange.reply) or "")
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             made.writes = made.writes and made.type == "info"  # a command that fails has no effect
             if made.f == "other" and exchange.reply.startswith(_BAD_ARGUMENTS):
-                made.type, made.error = "fail", error_of(exchange.reply)
+                made.type, made.error = "fail", error_text(exchange.reply)
         if not done or exchange.reply is None or made.f == "other":
             return
         if form != "exec":
             made.reply = self._replies.of(made.f, made.words, exchange.name, exchange.reply)
             return
-        reply = reply_of(exchange.reply)
+        reply = decode(exchange.reply)
         if (wrong := misshapen(exchange.name, reply, exchange.reply)) is not None:
             made.type, made.error = "info" if made.writes else "fail", wrong
             return
@@ -523,7 +523,7 @@ def _period(session: Session, exchange: Exchange) -> libraries.Period:
     return libraries.Period(session.node, exchange.called, returned)
 
 
-def _probable_keys(name: bytes, words: Words) -> Words:
+def _probable_keys(name: bytes, words: Command) -> Command:
     """Return the keys that a command names which the model lacks: mostly the first argument."""
     if name == b"FCALL":
         count = int(words[2]) if len(words) > 2 and words[2].isdigit() else 0
@@ -531,7 +531,7 @@ def _probable_keys(name: bytes, words: Words) -> Words:
     return words[1:2] if name != b"MIGRATE" else ()
 
 
-def _target(words: Words) -> tuple[int, bytes] | None:
+def _target(words: Command) -> tuple[int, bytes] | None:
     """Return the database and the key to which a command moves or copies, if it names one."""
     name = words[0].upper()
     if name == b"MOVE" and len(words) == 3 and words[2].isdigit():
@@ -555,7 +555,7 @@ def _may_have_happened(reply: bytes | None, place: int | None) -> bool:
     reply, which is nil if it was aborted."""
     if reply is None:
         return True
-    result = reply_of(reply)
+    result = decode(reply)
     if place is not None and type(result) is list:
         result = result[place] if place < len(result) else b""
     return result is not None and type(result) is not dict
@@ -565,7 +565,7 @@ def _outcome(exchange: Exchange, form: Form, *, writes: bool) -> tuple[OpType, s
     """Return the type of a completion, its error, and whether the reply is a result."""
     if exchange.reply is None:
         return ("info" if writes else "fail"), NO_REPLY, False
-    error = error_of(exchange.reply)
+    error = error_text(exchange.reply)
     if error is None:
         return "ok", None, True
     code = error.partition(" ")[0]

@@ -10,11 +10,29 @@ from collections.abc import Sequence
 from sys import intern
 from typing import Any, Final
 
-from harness.redis.application.recording.resp import reply_of, shaped
 from harness.redis.application.recording.server import Server
+from harness.redis.resp import decode
 
 LONG: Final = 500  # bytes of a reply that is looked up
 SHORT: Final = 40  # characters of a text that probably recurs
+
+# Commands whose map is a list of pairs in RESP2, and those whose pairs are no lists there.
+_BY_NAME: Final = frozenset({b"XREAD", b"XREADGROUP"})
+_PAIRED: Final = frozenset(
+    {b"HRANDFIELD", b"ZDIFF", b"ZINTER", b"ZPOPMAX", b"ZPOPMIN", b"ZRANDMEMBER", b"ZRANGE",
+     b"ZRANGEBYSCORE", b"ZREVRANGE", b"ZREVRANGEBYSCORE", b"ZUNION"}
+)  # fmt: skip
+
+
+def shaped(name: bytes, reply: Any) -> Any:
+    """Return the reply to a command, given in capital letters, in the form that RESP2 has."""
+    if type(reply) is not list or not reply:
+        return reply
+    if name in _BY_NAME and type(reply[0]) is bytes and len(reply) % 2 == 0:
+        return [list(pair) for pair in zip(reply[::2], reply[1::2], strict=True)]
+    if name in _PAIRED and all(type(pair) is list for pair in reply):
+        return [each for pair in reply for each in pair]
+    return reply
 
 
 def shared(reply: Any) -> Any:
@@ -33,9 +51,9 @@ class Replies:
     def of(self, f: str, words: Sequence[Any], name: bytes, data: bytes) -> Any:
         """Return the reply to a single command. `name`: its first word in capital letters."""
         if len(data) < LONG:
-            return self._server.reply_to(f, words, shaped(name, reply_of(data)))
+            return self._server.reply_to(f, words, shaped(name, decode(data)))
         known = self._long.get((data, words))
         if known is None:
-            known = shared(self._server.reply_to(f, words, shaped(name, reply_of(data))))
+            known = shared(self._server.reply_to(f, words, shaped(name, decode(data))))
             self._long[data, words] = known
         return known

@@ -10,14 +10,14 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from harness.redis.application.recording.conversations import Exchange
-from harness.redis.application.recording.resp import Words, reply_of
+from harness.redis.resp import Command, decode
 
 
 class Sent(NamedTuple):
     """A command in a database. `at`: where its frame begins."""
 
     database: int
-    words: Words
+    words: Command
     at: int
 
 
@@ -100,7 +100,7 @@ class Session:
     def _apply_queued(self, queue: Sequence[Sent], reply: bytes | None) -> list[Sent]:
         """Apply the state changes that succeeded in a transaction, and return its commands, each in
         the database in which it ran."""
-        results = [b"OK"] * len(queue) if reply is None else reply_of(reply)
+        results = [b"OK"] * len(queue) if reply is None else decode(reply)
         if type(results) is not list:  # aborted
             return list(queue)
         commands = []
@@ -111,24 +111,24 @@ class Session:
                 change(self, sent.words)
         return commands
 
-    def _multi(self, words: Words) -> None:
+    def _multi(self, words: Command) -> None:
         self._queue, self._queued_change = [], False
 
-    def _discard(self, words: Words) -> None:
+    def _discard(self, words: Command) -> None:
         self._queue = None
         self._unwatch(words)
 
-    def _unwatch(self, words: Words) -> None:
+    def _unwatch(self, words: Command) -> None:
         self._watches = []
 
-    def _select(self, words: Words) -> None:
+    def _select(self, words: Command) -> None:
         if len(words) == 2 and words[1].isdigit():
             self.database = int(words[1])
 
-    def _readonly(self, words: Words) -> None:
+    def _readonly(self, words: Command) -> None:
         self.readonly = words[0].upper() == b"READONLY"
 
-    def _reset(self, words: Words) -> None:
+    def _reset(self, words: Command) -> None:
         self._discard(words)
         self.database, self.readonly = 0, False
 
@@ -139,7 +139,7 @@ def _is_well_formed(change: Exchange) -> bool:
 
 # Commands that are executed at once in a transaction, not queued.
 _AT_ONCE: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
-_CHANGES: Final[dict[bytes, Callable[[Session, Words], None]]] = {
+_CHANGES: Final[dict[bytes, Callable[[Session, Command], None]]] = {
     b"MULTI": Session._multi,
     b"DISCARD": Session._discard,
     b"UNWATCH": Session._unwatch,

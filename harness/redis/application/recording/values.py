@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.redis.application.recording.frames import data_at
-from harness.redis.application.recording.resp import Words, words_of
+from harness.redis.resp import Command, unpack
 
 LONG: Final = 100  # bytes of a word that replies show as a whole
 _INTERNED: Final = 40  # of one that probably recurs
@@ -52,7 +52,7 @@ def word_of(content: bytes) -> Any:
 
 
 def with_long(
-    words: Words, at: int, keys: Container[bytes], shown: Callable[[bytes], str]
+    words: Command, at: int, keys: Container[bytes], shown: Callable[[bytes], str]
 ) -> tuple[Any, ...]:
     """Return the words of a command of which some are long. `at`: where its frame begins. `keys`:
     those words that are never shortened. `shown`: returns what replies show of bytes."""
@@ -105,5 +105,5 @@ class Values:
         if not whole:
             return tuple([word.shown if type(word) is Long else word for word in words])
         with self._path.open("rb") as file:
-            sent = words_of(data_at(file, places.pop()))
+            sent = unpack(data_at(file, places.pop()))
         return tuple([word_of(sent[w.index]) if type(w) is Long else w for w in words])

@@ -13,17 +13,12 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import Doubt, FinalBegan
 from harness.host import Address
 from harness.inputs.addresses import is_socket
-from harness.redis.application.recording.final_read import (
-    FUNCTIONS,
-    Key,
-    packed,
-    read_all,
-    reply_from,
-)
+from harness.redis.application.recording.final_read import FUNCTIONS, Key, read_all
 from harness.redis.application.recording.frames import Batch
 from harness.redis.application.recording.performed import ANY
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import Credentials
+from harness.redis.resp import pack, read_reply
 from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 10.0
@@ -103,9 +98,9 @@ def connected(address: Address, credentials: Credentials) -> socket.socket:
     username, password = credentials.encoded()
     if username or password:
         login = [password or b""] if username is None else [username, password or b""]
-        server.sendall(packed([b"AUTH", *login]))
+        server.sendall(pack([b"AUTH", *login]))
         with server.makefile("rb") as replies:
-            if (answer := reply_from(replies)) != b"+OK\r\n":
+            if (answer := read_reply(replies)) != b"+OK\r\n":
                 server.close()
                 raise EnvironmentFailed(answer.decode(errors="replace").strip())
     return server

@@ -16,10 +16,10 @@ from functools import partial
 from typing import IO, Final
 
 from harness.errors import EnvironmentFailed
-from harness.redis.application.recording.final_read import packed
 from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
 from harness.redis.application.running.final_read import connected
 from harness.redis.application.running.variables import credentials_of
+from harness.redis.resp import pack
 from harness.running.context import RunContext
 
 POLL_S: Final = 0.02  # lets output accumulate, so that it takes few system calls
@@ -50,7 +50,7 @@ class _NodeObserver(threading.Thread):
 
     def _copy(self, server: socket.socket) -> None:
         self._write(GAP)
-        server.sendall(packed([self._command.encode()]))
+        server.sendall(pack([self._command.encode()]))
         if server.recv(5) != b"+OK\r\n":  # for example, an ACL forbids the command
             self.stopping.wait(ATTACH_S if self.attached.is_set() else 0)
             return
@@ -60,7 +60,7 @@ class _NodeObserver(threading.Thread):
             last = self.stopping.wait(POLL_S)
             # The line of this PING proves that no output before it is missing.
             with contextlib.suppress(ConnectionError):  # the last output can still be read
-                server.sendall(packed([b"PING"]))
+                server.sendall(pack([b"PING"]))
             received = b""
             while b"+PONG\r\n" not in received and b"\n-" not in b"\n" + received:
                 more = _receive(server)

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from harness.redis.resp import Command, Error
 from targets.engine.parsing import printable
-from targets.engine.resp import Command, Error
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.access.selector import Denial
 from targets.memorydb_py.node.access.users import Users

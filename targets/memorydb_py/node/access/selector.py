@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 
+from harness.redis.resp import Command
 from targets.engine.datatypes.keys import matches
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, uses
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 
 Table = Mapping[bytes, CommandSpec[Any]]

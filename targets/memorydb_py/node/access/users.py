@@ -9,8 +9,8 @@ from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from harness.redis.resp import Command
 from targets.engine.parsing import printable
-from targets.engine.resp import Command
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.access.selector import Denial, Selector, Table
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from harness.redis.resp import OK, Command, Double, Error, Map, Members
 from targets.engine.introspection.permissions import CATEGORIES, categories_of
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, Command, Double, Error, Map, Members
 from targets.engine.table import find, wrong_number, wrong_words
 from targets.memorydb_py.node.access.selector import Selector
 from targets.memorydb_py.node.access.users import DEFAULT

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, pack
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, BadSyntax, Command, Error, pack
 from targets.engine.table import wrong_words
 from targets.memorydb_py.node.commands.table import Commands, add_container, disconnect, replying
 from targets.memorydb_py.node.connection import Connection

@@ -8,8 +8,8 @@ from functools import wraps
 from itertools import islice
 from typing import Any
 
+from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, Command, Error, Map
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from harness.redis.resp import BadSyntax, Command, Error, Members, Simple
 from targets.engine.datatypes.keys import matches
 from targets.engine.introspection.descriptions import (
     Table,
@@ -13,7 +14,6 @@ from targets.engine.introspection.descriptions import (
     names_of,
 )
 from targets.engine.introspection.permissions import categories_of, uses
-from targets.engine.resp import BadSyntax, Command, Error, Members, Simple
 from targets.engine.table import find
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection

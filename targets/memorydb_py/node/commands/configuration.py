@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.datatypes.keys import matches
 from targets.engine.encodings import Encodings
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node

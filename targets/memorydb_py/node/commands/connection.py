@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Simple
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map, Simple
 from targets.memorydb_py.node.commands.clients import NO_NAME, is_name
 from targets.memorydb_py.node.commands.information import compatible
 from targets.memorydb_py.node.commands.table import Commands

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from harness.redis.resp import Command, Error, Simple
 from targets.engine.protocol import Digestible
-from targets.engine.resp import Command, Error, Simple
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from harness.redis.resp import Command
 from targets.engine.protocol import Scripted
-from targets.engine.resp import Command
 from targets.engine.version import compatible_with
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection

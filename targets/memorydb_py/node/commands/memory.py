@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from targets.engine.resp import OK, Command, Double, Map
+from harness.redis.resp import OK, Command, Double, Map
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node

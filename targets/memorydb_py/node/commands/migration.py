@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map
 from targets.memorydb_py.node.commands.cluster import leader_of, node_id, subcommand
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from harness.redis.resp import OK, Command, Error, Map
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, Command, Error, Map
 from targets.engine.table import wrong_words
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection

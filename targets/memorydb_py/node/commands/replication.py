@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from harness.redis.resp import OK, BadSyntax, Command, Encoded, Error, encode
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, BadSyntax, Command, Encoded, Error, encode
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from harness.redis.resp import OK, Command, Error, Simple
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, Command, Error, Simple
 from targets.engine.table import ONE
 from targets.memorydb_py.node.commands.information import VERSION, compatible
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying

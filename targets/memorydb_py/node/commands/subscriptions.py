@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from harness.redis.resp import Command, Push
 from targets.engine.datatypes.keys import matches
-from targets.engine.resp import Command, Push
 from targets.engine.table import wrong_words
 from targets.memorydb_py.node.admission import CROSSSLOT
 from targets.memorydb_py.node.channels import Listeners

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import wraps
 from typing import Any
 
-from targets.engine.resp import Command, Error, Simple
+from harness.redis.resp import Command, Error, Simple
 from targets.engine.table import Table
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node, Run

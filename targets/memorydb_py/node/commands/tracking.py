@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import combinations, product
 
+from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Members
 from targets.engine.parsing import integer, printable
-from targets.engine.resp import OK, BadSyntax, Command, Error, Map, Members
 from targets.memorydb_py.node.commands.table import Commands, replying
 from targets.memorydb_py.node.connection import Connection, Tracking
 from targets.memorydb_py.node.node import Node

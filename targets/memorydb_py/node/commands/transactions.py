@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from targets.engine.resp import OK, Command
+from harness.redis.resp import OK, Command
 from targets.engine.table import ALL
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection

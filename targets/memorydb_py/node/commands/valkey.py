@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from harness.redis.resp import OK, BadSyntax, Command, Error
 from targets.engine.parsing import integer
-from targets.engine.resp import OK, BadSyntax, Command, Error
 from targets.memorydb_py.node.commands import replication
 from targets.memorydb_py.node.commands.cluster import node_id
 from targets.memorydb_py.node.commands.table import Commands

@@ -19,9 +19,9 @@ from typing import Protocol
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.resp import Command
 from targets.engine.parsing import printable
 from targets.engine.protocol import Engine, Movable
-from targets.engine.resp import Command
 from targets.memorydb_py import entries
 from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.cluster import HANDED_OVER_S, Cluster

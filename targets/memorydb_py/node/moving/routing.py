@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from harness.points import sometimes
-from targets.engine.resp import Command, Error
+from harness.redis.resp import Command, Error
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.channels import Channels

@@ -16,11 +16,11 @@ from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.failovers import Failovers
 from harness.redis.application.checking.operations import by_database
+from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
-from targets.engine.resp import to_resp2
 from targets.engine.state import State
 from tests.redis.application.checking.test_failovers import lost_by
 from tests.support.exploration import amount

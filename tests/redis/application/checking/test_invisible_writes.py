@@ -8,9 +8,9 @@ from harness.history.operations import History
 from harness.redis.application.checking.invisible_writes import invisible_writes
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.recording.values import commands_in
+from harness.redis.resp import pack
 from targets.engine.models.keyspace import encoded
 from targets.engine.models.recorded import RecordedCommands
-from targets.engine.resp import pack
 from tests.redis.application.recording.conversation import Tape
 
 

@@ -16,11 +16,11 @@ from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.monitor import Monitor
 from harness.redis.application.running import traffic
+from harness.redis.resp import encode
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
-from targets.engine.resp import encode
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
 from tests.redis.application.recording.conversation import Tape

@@ -5,8 +5,8 @@ from __future__ import annotations
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
 from harness.redis.application.recording.operations import operations
+from harness.redis.resp import pack
 from targets.engine.models.recorded import RecordedCommands
-from targets.engine.resp import pack
 
 MS = 1_000_000
 

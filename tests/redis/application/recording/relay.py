@@ -13,7 +13,7 @@ import time
 
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
-from targets.engine.resp import RequestParser, pack
+from harness.redis.resp import RequestParser, pack
 
 
 class Relay:

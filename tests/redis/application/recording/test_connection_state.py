@@ -7,10 +7,9 @@ import socket
 import pytest
 
 from harness.redis.application.recording.conversations import Conversation
-from harness.redis.application.recording.resp import reply_of
 from harness.redis.application.recording.sessions import Session, Watch
+from harness.redis.resp import decode, pack
 from harness.topology import slot_of
-from targets.engine.resp import pack
 from tests.redis.application.recording.conversation import bulk
 from tests.redis.application.recording.relay import _end
 from tests.support.exploration import amount, random_for
@@ -171,7 +170,7 @@ def test_random_pipelines_are_followed_as_a_real_server_executes_them(tmp_path):
                 if reply is None or reply[:1] == b"-":
                     continue
                 if command.startswith("ECHO"):
-                    assert reply_of(reply).decode() == command.split()[1], lines
+                    assert decode(reply).decode() == command.split()[1], lines
                 elif command == "CLIENT INFO":
                     assert b" db=%d " % database in reply, lines
     assert followed_to_the_end > rounds // 2

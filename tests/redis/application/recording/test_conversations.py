@@ -5,8 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.redis.application.recording.resp import words_of
-from targets.engine.resp import pack
+from harness.redis.resp import pack, unpack
 from tests.redis.application.recording.conversation import Tape, bulk
 from tests.support.exploration import amount
 
@@ -92,4 +91,4 @@ def test_replies_are_not_shifted_by_what_is_said_unasked(tmp_path_factory, steps
 def test_a_request_has_any_number_of_words():
     """Without its words, each later reply would belong to the command after its own."""
     words = (b"RPUSH", b"l", *[b""] * 70_000)
-    assert words_of(pack(words)) == words
+    assert unpack(pack(words)) == words

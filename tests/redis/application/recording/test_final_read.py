@@ -17,17 +17,16 @@ from harness.errors import EnvironmentFailed
 from harness.history import History
 from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
-from harness.redis.application.recording.final_read import FUNCTIONS, packed, read_all, reply_from
+from harness.redis.application.recording.final_read import FUNCTIONS, read_all
 from harness.redis.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
 from harness.redis.application.recording.performed import ANY
-from harness.redis.application.recording.resp import reply_of, words_of
 from harness.redis.application.running import final_read, traffic
+from harness.redis.resp import decode, pack, read_reply, unpack
 from harness.redis.workloads.application import Application
 from harness.running.assembly import TRAFFIC
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
-from targets.engine.resp import pack
 from tests.redis.application.recording.conversation import Tape
 
 KINDS = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
@@ -49,7 +48,7 @@ def serve(sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = an
     with sock, sock.makefile("rb") as requests:
         while head := requests.peek(1):
             assert head[:1] == b"*"
-            sock.sendall(answer(words_of(reply_from(requests))))
+            sock.sendall(answer(unpack(read_reply(requests))))
 
 
 def frames_of(batches: Any) -> list[Any]:
@@ -66,7 +65,7 @@ def test_keys_that_scripts_have_made_up_are_named_by_the_server() -> None:
     with ours:
         made = frames_of(read_all(ours, "n1", {0: [b"gone", b"a", ANY]}, 1))
     server.join()
-    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    asked = [unpack(frame.data) for frame in made if frame.kind == REQUEST]
     assert (b"KEYS", b"*") in asked
     assert [words[1] for words in asked if words[0] == b"TYPE"] == [b"gone", b"a", b"l"]
 
@@ -80,13 +79,13 @@ def test_each_key_is_read_as_what_it_is() -> None:
     server.join()
     assert {frame.connection for frame in made} == {7}
     assert [made[0].kind, made[0].data, made[-1].kind] == [OPENED, b"n2", CLOSED]
-    asked = [words_of(frame.data) for frame in made if frame.kind == REQUEST]
+    asked = [unpack(frame.data) for frame in made if frame.kind == REQUEST]
     assert asked == [
         (b"SELECT", b"0"), (b"TYPE", b"a"), (b"TYPE", b"gone"), (b"GET", b"a"), (b"PTTL", b"a"),
         (b"SELECT", b"3"), (b"TYPE", b"l"), (b"TYPE", b"odd"), (b"LRANGE", b"l", b"0", b"-1"),
         (b"PTTL", b"l"),
     ]  # fmt: skip
-    replies = [reply_of(frame.data) for frame in made if frame.kind == REPLY]
+    replies = [decode(frame.data) for frame in made if frame.kind == REPLY]
     assert (replies[3], replies[-2]) == (LONG, [b"\r\n", None, []])
     heard = [frame.data for frame in made if frame.kind == HEARD]
     assert int.from_bytes(heard[-1], "little") == len(asked) == len(replies)
@@ -107,7 +106,7 @@ def read_from(
     with ours:
         requests = [frame.data for frame in frames_of(batches()) if frame.kind == REQUEST]
     server.join()
-    return [b" ".join(words_of(each)).decode() for each in requests[1:]], refused
+    return [b" ".join(unpack(each)).decode() for each in requests[1:]], refused
 
 
 def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
@@ -194,7 +193,7 @@ def test_an_error_is_no_answer() -> None:
 
 def test_a_command_is_packed_as_it_is_read() -> None:
     words = (b"SET", b"", b"\r\n\xff")
-    assert words_of(packed(words)) == words
+    assert unpack(pack(words)) == words
 
 
 def test_what_can_not_be_read_is_doubted(monkeypatch: pytest.MonkeyPatch) -> None:

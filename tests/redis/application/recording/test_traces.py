@@ -18,12 +18,12 @@ from harness.redis.application.checking.unnamed_keys import widen
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.monitor import Monitor
 from harness.redis.application.recording.shortening import shorten
+from harness.redis.resp import Error, encode
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.lua import functions
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
-from targets.engine.resp import Error, encode
 from targets.engine.state import State
 from targets.engine.table import merged
 from tests.redis.application.recording.conversation import MS, Tape

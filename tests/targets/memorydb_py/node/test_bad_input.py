@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from harness.redis.resp import RequestParser, pack
 from harness.simulation.delays import Delays
-from targets.engine.resp import RequestParser, pack
 from targets.servers import session
 from targets.servers.session import UNSENT_BYTES_MAX
 from tests.support.exploration import seeds

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from targets.engine.resp import encode
+from harness.redis.resp import encode
 from targets.memorydb_py.node.commands import COMMANDS
 from tests.support.live import Redis, redis_server
 from tests.targets.memorydb_py.shards import Shards
@@ -191,7 +191,7 @@ def test_the_servers_replies_match_redis(port: int) -> None:
 def _plain(reply: Any) -> Any:
     """Return a reply as the node encoded it: hiredis does not distinguish simple from bulk
     strings."""
-    from targets.engine.resp import Error, Simple
+    from harness.redis.resp import Error, Simple
 
     if isinstance(reply, Exception):
         return Error(str(reply))

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import pytest
 
+from harness.redis.resp import Command
 from targets.engine.protocol import Context, Outcome
 from targets.engine.python import PythonEngine
-from targets.engine.resp import Command
 from targets.memorydb_py.processes import Parts
 from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards
 

@@ -10,9 +10,9 @@ from typing import Any
 import hiredis
 import pytest
 
+from harness.redis.resp import Error
 from harness.simulation.delays import Delays
 from targets.engine.commands import COMMANDS
-from targets.engine.resp import Error
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.memorydb_py.node.tracker import Tracker

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from harness.redis.resp import Error, RequestParser, Simple, encode, pack
 from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.protocol import Outcome
-from targets.engine.resp import Error, RequestParser, Simple, encode, pack
 from targets.engine.serialization.aof_rewrite import rewritten
 from targets.engine.state import State
 from targets.engine.table import find

@@ -11,9 +11,9 @@ import redis.exceptions as rx
 
 from harness.history.crash_reports import find_crashes
 from harness.redis.client import Credentials, RedisConnection
+from harness.redis.resp import pack
 from harness.simulation.process import Process
 from harness.simulation.world import World
-from targets.engine.resp import pack
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
 from targets.replicated.redis_model.persistence import NAME

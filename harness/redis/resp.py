@@ -1,20 +1,25 @@
-"""RESP, Redis' client protocol: parses requests and encodes replies, in versions 2 and 3.
+"""The codec of RESP, Redis' client protocol, in versions 2 and 3.
 
-The protocol is specified at https://redis.io/docs/latest/develop/reference/protocol-spec/; errors
-in requests have the words of Redis. A command makes one reply for both versions: its class says
-what it is in RESP3, such as a map or a double, and how RESP2 shows that.
+The harness and the servers in `targets` both use it, so it imports only the native core.
 
-Requests come in pieces of any size. To parse a command from its beginning whenever more of it has
-come would take quadratic time for a long one, so the parser keeps the words that it has. Nearly all
-requests come whole: these are split by the native core.
+| data    | encode   | decode                                                    |
+|---------|----------|-----------------------------------------------------------|
+| request | `pack`   | `RequestParser` for a stream, `unpack` for a whole request |
+| reply   | `encode` | `decode`; `read_reply` finds the end of one in a stream    |
+
+A command builds one reply for both versions: the reply's class determines its RESP3 type, such as
+a map or a double, and its RESP2 form. Protocol errors have Redis' own texts. hiredis is not used to
+decode, because it converts doubles to floats and loses their text.
+
+The specification: https://redis.io/docs/latest/develop/reference/protocol-spec/
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
-from typing import Any
+from typing import IO, Any
 
 from harness.native._core import commands as whole_commands
 
@@ -100,6 +105,9 @@ class Push(list[Any]):
 
 OK = Simple(b"OK")
 NIL_ARRAY = NilArray()
+
+
+# --- encoding replies
 
 
 def encode(reply: Any, protocol: int = 2) -> bytes:
@@ -272,10 +280,106 @@ def _one_line(text: bytes) -> bytes:
     return text.replace(b"\r", b" ").replace(b"\n", b" ")
 
 
+# --- decoding replies
+
+# Redis before 7.0 puts this prefix before the error that ended a script.
+_SCRIPT_ERROR_PREFIX = re.compile(
+    rb"ERR Error running script \(call to f_\w+\): (?:@\w+: ?\d+: )+-?(?=[A-Z]+ )"
+)
+
+
+def decode(data: bytes) -> Any:
+    """Decode a complete reply of either version to None, an int, bytes or a list of replies. Maps
+    are flattened, and errors become `{"error": code}`."""
+    if data[0] == 36 and data[1] != 45:  # a bulk string, the most frequent reply
+        return data[data.index(b"\r\n") + 2 : -2]
+    return _decode_at(data, 0)[0]
+
+
+def _decode_at(data: bytes, start: int) -> tuple[Any, int]:
+    """Return the reply at a position, and the position after it."""
+    end = data.index(b"\r\n", start)
+    kind, head, after = data[start], data[start + 1 : end], end + 2
+    if kind in b"$=!":
+        size = int(head)
+        if size < 0:
+            return None, after
+        text = data[after : after + size]
+        if kind in b"!":
+            return _error_code(text), after + size + 2
+        return text[4:] if kind in b"=" else text, after + size + 2
+    if kind in b"*~>%|":
+        count = int(head)
+        if count < 0:
+            return None, after
+        elements = []
+        for _ in range(count * 2 if kind in b"%|" else count):
+            element, after = _decode_at(data, after)
+            elements.append(element)
+        if kind in b"|" and after < len(data):  # attributes precede the reply that they describe
+            return _decode_at(data, after)
+        return elements, after
+    if kind in b":":
+        return int(head), after
+    if kind in b"-":
+        return _error_code(head), after
+    if kind in b"#":
+        return int(head == b"t"), after
+    return None if kind in b"_" else head, after
+
+
+def _error_code(text: bytes) -> dict[str, str]:
+    code = _SCRIPT_ERROR_PREFIX.sub(b"", text).partition(b" ")[0]
+    return {"error": code.decode("utf-8", "replace")}
+
+
+def error_text(data: bytes) -> str | None:
+    """Return the text of an encoded error, or None for any other reply."""
+    if data[0] not in b"-!":
+        return None
+    text = data[1:-2] if data[0] in b"-" else data[data.index(b"\r\n") + 2 : -2]
+    return _SCRIPT_ERROR_PREFIX.sub(b"", text).decode("utf-8", "replace")
+
+
+def read_reply(stream: IO[bytes]) -> bytes:
+    """Read one RESP2 reply without decoding it. Raises OSError."""
+    head = stream.readline()
+    if head[-2:] != b"\r\n":
+        raise ConnectionResetError("the server closed the connection")
+    if head[0] not in b"$*" or head[1] in b"-":  # a single line, or null
+        return head
+    if head[0] in b"$":
+        return head + stream.read(int(head[1:]) + 2)
+    return head + b"".join([read_reply(stream) for _ in range(int(head[1:]))])
+
+
+# --- requests
+
+
 def pack(command: Iterable[bytes]) -> bytes:
     """Encode a command, as a request or an entry of the replication stream."""
-    words = list(command)
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%s\r\n" % (len(w), w) for w in words])
+    parts = [b"$%d\r\n%s\r\n" % (len(argument), argument) for argument in command]
+    return b"*%d\r\n" % len(parts) + b"".join(parts)
+
+
+def unpack(request: bytes) -> Command:
+    """Decode one complete request, which may be an inline command."""
+    if request[:1] == b"*":
+        found, _ = whole_commands(request)
+        return found[0] if found else ()
+    try:
+        return split_line(request)
+    except _NotResp:  # the server rejects it too, so the arguments are only for display
+        return tuple(request.split())
+
+
+def unpack_all(requests: Sequence[bytes]) -> list[Command]:
+    """Decode complete requests. For a pipeline, this is faster than `unpack`."""
+    joined = b"".join(requests)
+    found, end = whole_commands(joined)
+    if end == len(joined) and len(found) == len(requests):
+        return found
+    return [unpack(request) for request in requests]
 
 
 class _NotResp(ValueError):
@@ -286,7 +390,11 @@ class RequestParser:
     """Splits a stream of bytes into commands, incrementally. `error`: the protocol error, as Redis
     words it, after which no command is parsed; None before. `trusted`: whether the client has
     authenticated; until then requests are limited in size. `buffered`: how many bytes of an
-    incomplete command are kept. Nothing is parsed twice."""
+    incomplete command are kept.
+
+    Requests arrive in pieces of any size. Parsing a command from its start for each piece would
+    take quadratic time, so the parser keeps the arguments that it has. Nearly all requests arrive
+    whole, and those are split by the native core."""
 
     def __init__(self, *, trusted: bool = True) -> None:
         self.trusted = trusted
@@ -388,51 +496,30 @@ def _length(line: bytes, most: int, what: str) -> int:
 
 
 _BLANKS = re.compile(rb"[ \t\r\n\0]+")
+# One argument, as in Redis' sdssplitargs: unquoted text, then at most one quoted part.
+_ARGUMENT = re.compile(
+    rb"""([^\s"']*+)(?:"((?:[^"\\]++|\\.)*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""", re.DOTALL
+)
+_ESCAPE = re.compile(rb"\\(x[0-9a-fA-F]{2}|.)", re.DOTALL)
 _ESCAPES = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 
 def split_line(line: bytes) -> Command:
-    """Split a line into words, quoted as in a shell; raises ValueError for unbalanced quotes."""
+    """Split an inline command into its arguments. Raises ValueError for unbalanced quotes."""
     if b'"' not in line and b"'" not in line:
-        return tuple(word for word in _BLANKS.split(line) if word)
-    words: list[bytes] = []
-    i = 0
-    while True:
-        while line[i : i + 1].isspace():
-            i += 1
-        if i >= len(line):
-            return tuple(words)
-        word, i = _quoted(line, i)
-        words.append(word)
-
-
-def _quoted(line: bytes, i: int) -> tuple[bytes, int]:
-    word = b""
-    while i < len(line) and not line[i : i + 1].isspace():
-        quote = line[i : i + 1]
-        if quote not in (b'"', b"'"):
-            word += quote
-            i += 1
-            continue
-        i += 1
-        while line[i : i + 1] != quote:
-            if i >= len(line):
-                raise _NotResp("unbalanced quotes in request")
-            if quote == b'"' and line[i : i + 2] == b"\\x" and _is_hex(line[i + 2 : i + 4]):
-                word += bytes([int(line[i + 2 : i + 4], 16)])
-                i += 4
-            elif line[i : i + 1] == b"\\" and (quote == b'"' or line[i + 1 : i + 2] == b"'"):
-                escaped = line[i + 1 : i + 2]
-                word += _ESCAPES.get(escaped, escaped) if quote == b'"' else escaped
-                i += 2
-            else:
-                word += line[i : i + 1]
-                i += 1
-        i += 1
-        if i < len(line) and not line[i : i + 1].isspace():
+        return tuple(argument for argument in _BLANKS.split(line) if argument)
+    line, position = line.lstrip(), 0
+    arguments = []
+    while position < len(line):
+        found = _ARGUMENT.match(line, position)
+        if found is None:
             raise _NotResp("unbalanced quotes in request")
-    return word, i
+        unquoted, double, single = found.groups(b"")
+        arguments.append(unquoted + _ESCAPE.sub(_unescape, double) + single.replace(b"\\'", b"'"))
+        position = found.end()
+    return tuple(arguments)
 
 
-def _is_hex(text: bytes) -> bool:
-    return len(text) == 2 and all(c in b"0123456789abcdefABCDEF" for c in text)
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    text = escape[1]
+    return bytes([int(text[1:], 16)]) if len(text) == 3 else _ESCAPES.get(text, text)
