@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from harness import ProcessSpec, Spec, pipeline
+from harness.campaigns.replay import replay
 from harness.environments.simulated import SimulatedEnvironment
 from harness.history.events import Ended, InvariantBroken
 from harness.host import Host
-from harness.hunt.replay import replay
 from harness.results import Run
 from harness.running.events import PhaseBegan
 from targets.memorydb_py.invariants import Broken

@@ -14,10 +14,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from harness.campaigns.replay import first_difference, replay
 from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
-from harness.hunt.replay import first_difference, replay
 from harness.pipeline import execute
 from harness.results import Run, find_run
 from harness.spec import Spec

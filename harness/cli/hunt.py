@@ -14,6 +14,11 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from harness.campaigns.hunt.campaign import FILE, Asked, Found, Hunt, begun
+from harness.campaigns.hunt.generator import NOWHERE, Draws
+from harness.campaigns.hunt.page import write_page
+from harness.campaigns.outcome import PASSWORD
+from harness.campaigns.workers import Workers, workers
 from harness.cli.hunt_output import HuntProgress, print_hunt
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
@@ -21,11 +26,6 @@ from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine
 from harness.errors import HarnessError, Interrupted, UsageError
-from harness.hunt.draws import NOWHERE, Draws
-from harness.hunt.engine import FILE, Asked, Found, Hunt, begun
-from harness.hunt.executors import Workers, workers
-from harness.hunt.one import PASSWORD
-from harness.hunt.page import write_page
 from harness.printing import shown
 from harness.registry import load
 from harness.results import plan_run

@@ -6,16 +6,16 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
+from harness.campaigns.hunt.campaign import Found
+from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
+from harness.campaigns.hunt.page import PAGE
+from harness.campaigns.selftest import NO_BUG, Hunt
 from harness.cli import screen
 from harness.cli.run_output import check_lines, print_checks
 from harness.cli.screen import closing, copyable, paragraph
 from harness.cli.text import LiveLine
 from harness.errors import HarnessError
 from harness.history.sentences import counted, listed
-from harness.hunt.engine import Found
-from harness.hunt.groups import CRASHED, PROGRESS, Group
-from harness.hunt.page import PAGE
-from harness.hunt.selftest import NO_BUG, Hunt
 from harness.printing import Styled, echo, shown
 from harness.results import Run
 from harness.verdicts import WORDS

@@ -12,10 +12,11 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from harness.campaigns.matrix import Matrix, Progress, read_matrix, unfinished
+from harness.campaigns.workers import workers
 from harness.cli import screen
 from harness.cli.completion import registered, registered_list
 from harness.cli.matrix_cells import Elsewhere, Ended, Here, RunsCells
-from harness.cli.matrix_state import Matrix, Progress, read_matrix, unfinished
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
@@ -23,7 +24,6 @@ from harness.cli.run_output import links
 from harness.cli.text import RESULTS, LiveLine
 from harness.errors import Interrupted, UsageError
 from harness.history.sentences import counted
-from harness.hunt.executors import workers
 from harness.printing import COLOUR, Styled, echo, shown
 from harness.report.overview import grouped, table, write_overview
 from harness.results import Run, plan_run, write_json

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
 
-from harness.cli.matrix_state import Cell
-from harness.hunt.away import packed, unpack
-from harness.hunt.executors import Workers
+from harness.campaigns.away import packed, unpack
+from harness.campaigns.matrix import Cell
+from harness.campaigns.workers import Workers
 from harness.inputs.code import said
 from harness.verdicts import CRASH, WITHOUT_VERDICT
 

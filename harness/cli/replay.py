@@ -6,12 +6,12 @@ from pathlib import Path
 
 import click
 
+from harness.campaigns.replay import Replay, replay
 from harness.cli import screen
 from harness.cli.parameters import Command
 from harness.cli.text import LiveLine
 from harness.history.record import Hashes
 from harness.history.sentences import listed
-from harness.hunt.replay import Replay, replay
 from harness.printing import Styled, echo
 from harness.results import find_run
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import click
 
+from harness.campaigns.journal import append, recall
+from harness.campaigns.selftest import NO_BUG, Hunt, Task, chosen, hunts
+from harness.campaigns.workers import workers
 from harness.cli import screen
 from harness.cli.hunt_output import print_bug, print_selftest
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.text import RESULTS, LiveLine
 from harness.errors import Interrupted, UsageError
-from harness.hunt.executors import workers
-from harness.hunt.lines import append, recall
-from harness.hunt.selftest import NO_BUG, Hunt, Task, chosen, hunts
 from harness.printing import echo
 
 OUTCOMES = "selftest.jsonl"

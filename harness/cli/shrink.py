@@ -6,12 +6,12 @@ from pathlib import Path
 
 import click
 
+from harness.campaigns.shrinking.shrink import Small, shrink
 from harness.cli import screen
 from harness.cli.parameters import SYSTEM_OPTIONS, Command
 from harness.cli.run_output import print_verdict
 from harness.cli.text import RESULTS, LiveLine
 from harness.history.sentences import counted
-from harness.hunt.shrink import Small, shrink
 from harness.printing import echo
 from harness.results import find_run, plan_run
 from harness.violations import type_of

@@ -15,10 +15,10 @@ from unittest import mock
 import pytest
 import redis
 
+from harness.campaigns.hunt.campaign import Found
+from harness.campaigns.hunt.generator import NOWHERE, Draws
 from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
-from harness.hunt.draws import NOWHERE, Draws
-from harness.hunt.engine import Found
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.verdicts import USAGE

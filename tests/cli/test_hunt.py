@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from harness.campaigns.hunt.campaign import Found
+from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.hunt.groups import _marker, _regression_test
 from harness.cli import hunt
 from harness.cli.commands import run_command
 from harness.db import hunting_of
 from harness.formats.folders import histories
-from harness.hunt.draws import Draws
-from harness.hunt.engine import Found
-from harness.hunt.groups import _marker, _regression_test
 from harness.results import Run
 from harness.spec import Spec
 

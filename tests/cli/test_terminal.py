@@ -20,15 +20,16 @@ import msgspec
 import pytest
 
 from harness import pipeline
+from harness.campaigns import away
+from harness.campaigns.hunt import campaign
+from harness.campaigns.hunt.campaign import Asked, Found
+from harness.campaigns.hunt.groups import PROGRESS, Group
+from harness.campaigns.selftest import Hunt
 from harness.cli import interrupts, matrix, run_command, screen, text
 from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
 from harness.cli.outputs import Outputs
 from harness.cli.run_output import print_verdict
 from harness.history.record import Verdict
-from harness.hunt import away, engine
-from harness.hunt.engine import Asked, Found
-from harness.hunt.groups import PROGRESS, Group
-from harness.hunt.selftest import Hunt
 from harness.results import Run, find_run
 from harness.results.listing import entries
 from harness.violations.titles import title
@@ -213,7 +214,7 @@ def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path
 def test_an_interrupted_hunt_is_never_valid(
     folder: Path, monkeypatch: pytest.MonkeyPatch, verdict: str
 ) -> None:
-    def interrupted(hunt: engine.Hunt, workers: object) -> None:
+    def interrupted(hunt: campaign.Hunt, workers: object) -> None:
         hunt._found.verdicts["valid"] = 3
         if verdict == "invalid":
             hunt._found.groups = [Group(claim="set", kind="set", folder="set", headline="Lost",
@@ -221,7 +222,7 @@ def test_an_interrupted_hunt_is_never_valid(
         hunt._write()
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(engine.Hunt, "go", interrupted)
+    monkeypatch.setattr(campaign.Hunt, "go", interrupted)
     code, lines = printed("hunt --target redis-model --at-once 1")
     assert code == 130
     assert re.search(f"{RULE} {verdict} redis-model, 3 runs .* Interrupted. ", words(lines))

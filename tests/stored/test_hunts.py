@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.campaigns.hunt.campaign import begun
 from harness.cli import run_command
-from harness.hunt.engine import begun
 from harness.results import Run
 from tests.stored import SAFELY
 

@@ -51,11 +51,11 @@ OURS = ("harness", "targets")
 PLUGIN = "consistency_harness.pytest_plugin"
 SERVERS = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
 TYPED_JSON = {
-    "hunt.json": "harness.hunt.engine.Found",
-    "runs.jsonl": "harness.hunt.engine.Ended",
-    "matrix.json": "harness.cli.matrix_state.Progress",
+    "hunt.json": "harness.campaigns.hunt.campaign.Found",
+    "runs.jsonl": "harness.campaigns.hunt.campaign.Ended",
+    "matrix.json": "harness.campaigns.matrix.Progress",
     "failed.json": "harness.results.listing.Entry",
-    "selftest.jsonl": "harness.hunt.selftest.Hunt",
+    "selftest.jsonl": "harness.campaigns.selftest.Hunt",
     "bench.json": "harness.redis.bench.measure.Results",
     "up --json": "harness.testing.attended.Described",
     "fault --json": "harness.testing.attended.Begun",

@@ -8,11 +8,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.selftest import Task, hunt
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
-from harness.hunt.draws import Draws
-from harness.hunt.selftest import Task, hunt
 from harness.pipeline import Judged
 from harness.spec import Spec
 from targets.bugs import Bug, Logged, Planted, plant

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from harness.campaigns.hunt.campaign import FILE, RUNS, Asked, Found, Hunt, begun
+from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.outcome import Outcome, Signature
+from harness.campaigns.workers import Workers
 from harness.errors import UsageError
-from harness.hunt.draws import Draws
-from harness.hunt.engine import FILE, RUNS, Asked, Found, Hunt, begun
-from harness.hunt.executors import Workers
-from harness.hunt.one import Outcome, Signature
 from harness.spec import Spec
 
 LOST = ("linearizable", "a write is lost")

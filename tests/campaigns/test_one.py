@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
+from harness.campaigns.outcome import run_one
 from harness.errors import EnvironmentFailed
-from harness.hunt.one import run_one
 from harness.spec import Spec
 from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 

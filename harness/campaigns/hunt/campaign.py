@@ -1,7 +1,7 @@
 """Hunts violations of a target: draws runs, has them made, and groups what they violate.
 
 A hunt is in its folder: `hunt.json` has what was asked and what was found, `runs.jsonl` a line for
-each run that has ended, and each group has a folder, see `harness.hunt.groups`. What has ended is
+each run that has ended, and each group has a folder, see `groups`. What has ended is
 written at once, and in an order that lets a hunt that was killed go on.
 
 What run n is does not depend on the order in which runs end: it is drawn only when those that it
@@ -18,12 +18,12 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from harness.campaigns import away
+from harness.campaigns.hunt.groups import PROGRESS, Group, Groups
+from harness.campaigns.journal import append, recall
+from harness.campaigns.outcome import Outcome
+from harness.campaigns.workers import GONE, Workers, alone
 from harness.errors import Unreachable, UsageError
-from harness.hunt import away
-from harness.hunt.executors import GONE, Workers, alone
-from harness.hunt.groups import PROGRESS, Group, Groups
-from harness.hunt.lines import append, recall
-from harness.hunt.one import Outcome
 from harness.inputs.code import said
 from harness.inputs.files import to_utf8
 from harness.results import write_json
@@ -97,7 +97,7 @@ class Ended(msgspec.Struct, frozen=True):
 
 
 class DrawsRuns(Protocol):
-    """Draws what to run next, as `harness.hunt.draws.Draws` does."""
+    """Draws what to run next, as `harness.campaigns.hunt.generator.Draws` does."""
 
     def is_ready(self) -> bool: ...
 

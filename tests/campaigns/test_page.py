@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from harness.campaigns.hunt import page
+from harness.campaigns.hunt.campaign import RUNS, Asked, Ended, Found, Hunt
+from harness.campaigns.hunt.groups import Group
+from harness.campaigns.journal import append
+from harness.campaigns.outcome import Outcome
 from harness.cli import hunt, run_command
-from harness.hunt import page
-from harness.hunt.engine import RUNS, Asked, Ended, Found, Hunt
-from harness.hunt.groups import Group
-from harness.hunt.lines import append
-from harness.hunt.one import Outcome
 from harness.spec import Spec
 
 

@@ -11,11 +11,11 @@ from __future__ import annotations
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.shrinking.steps import first_operations, smallest
+from harness.campaigns.shrinking.steps import without as without
+from harness.campaigns.shrinking.trials import Part, Trials, proving, ranked, repeatable
 from harness.errors import UsageError
 from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
-from harness.hunt.shrink_steps import first_operations, smallest
-from harness.hunt.shrink_steps import without as without
-from harness.hunt.shrink_trials import Part, Trials, proving, ranked, repeatable
 from harness.judging.violations import violations
 from harness.results import Run, write_json
 from harness.running.progress import Notify

@@ -3,7 +3,7 @@
 import random
 from collections import Counter
 
-from harness.hunt.guidance import KEPT, LEAST_AHEAD, Guide
+from harness.campaigns.hunt.guidance import KEPT, LEAST_AHEAD, Guide
 from harness.spec import Spec
 
 

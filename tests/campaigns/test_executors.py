@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.campaigns.workers import Workers, alone, each, workers
 from harness.cli.commands import run_command
 from harness.errors import UsageError
-from harness.hunt.executors import Workers, alone, each, workers
 
 
 @pytest.fixture
@@ -87,7 +87,7 @@ def test_a_process_ends_with_the_one_that_has_started_it() -> None:
     """However that ends, and whatever it does."""
     call = "import os, time; os.write(2, b'%d\\n' % os.getpid()); time.sleep(60)"
     text = (
-        "from harness.hunt.executors import alone, workers\n"
+        "from harness.campaigns.workers import alone, workers\n"
         "with workers(1) as made:\n"
         f"    made.executor.submit(alone, exec, {call!r}).result()\n"
     )

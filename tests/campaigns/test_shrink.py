@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
+from harness.campaigns.shrinking.shrink import without
+from harness.campaigns.shrinking.steps import first_operations, smallest
+from harness.campaigns.shrinking.trials import Part, Ranked, proving
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
-from harness.hunt.shrink import without
-from harness.hunt.shrink_steps import first_operations, smallest
-from harness.hunt.shrink_trials import Part, Ranked, proving
 from harness.judging.violations import violations
 from harness.results import Run, plan_run
 from harness.spec import Spec, World

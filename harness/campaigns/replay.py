@@ -105,7 +105,7 @@ def _in_trace(run: Run, again: Run, folder: Path) -> Difference | None:
     if run.trace.exists():
         return first_difference("trace", run.trace, again.trace)
     third = Run(folder / "third")
-    command = python_command("harness.hunt.replay", str(run.path), str(third.path))
+    command = python_command("harness.campaigns.replay", str(run.path), str(third.path))
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise EnvironmentFailed(f"the run could not be replayed: {done.stderr.strip()[-300:]}")

@@ -1,4 +1,4 @@
-"""Steps of `harness.hunt.shrink`: each leaves out a kind of thing while the violation stays.
+"""Steps of `shrink`: each leaves out a kind of thing while the violation stays.
 
 What makes all later trials cheaper comes first: most operations and the time in which nothing
 happens.
@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from harness.campaigns.shrinking.trials import Part, Ranked, Trials
 from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
-from harness.hunt.shrink_trials import Part, Ranked, Trials
 from harness.spec import NONE, Spec
 from harness.topology import Shard
 

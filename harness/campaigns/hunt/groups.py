@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
-from harness.hunt.away import unpack
-from harness.hunt.one import Outcome, Signature, told
-from harness.hunt.shrink import PLAN
+from harness.campaigns.away import unpack
+from harness.campaigns.outcome import Outcome, Signature, told
+from harness.campaigns.shrinking.shrink import PLAN
 from harness.pipeline import Judged
 from harness.results import Run, write_whole
 from harness.violations import type_of

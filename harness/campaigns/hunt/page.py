@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
+from harness.campaigns.hunt.campaign import RUNS, Asked, Ended, Found
+from harness.campaigns.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
+from harness.campaigns.journal import recall
 from harness.history.sentences import counted
-from harness.hunt.engine import RUNS, Asked, Ended, Found
-from harness.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
-from harness.hunt.lines import recall
 from harness.printing import command_line
 from harness.report.template import rendered
 from harness.results import write_whole

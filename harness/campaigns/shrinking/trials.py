@@ -1,4 +1,4 @@
-"""Trials of `harness.hunt.shrink`: is the violation still there in a part of a run?"""
+"""Trials of `shrink`: is the violation still there in a part of a run?"""
 
 from __future__ import annotations
 

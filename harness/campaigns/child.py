@@ -1,4 +1,4 @@
-"""A process that makes one call after the other for another one, which `harness.hunt.executors`
+"""A process that makes one call after the other for another one, which `harness.campaigns.workers`
 starts.
 
 When the other one has ended, however it did, this one stops what it does as at Ctrl-C: servers that

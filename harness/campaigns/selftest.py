@@ -1,6 +1,6 @@
 """Hunts deliberate bugs of a target, to measure what the harness finds.
 
-Each bug is hunted as `harness hunt` hunts what nobody knows: with runs that `harness.hunt.draws`
+Each bug is hunted as `harness hunt` hunts what nobody knows: with runs that `hunt.generator`
 draws, which are made for none of them.
 """
 
@@ -15,12 +15,12 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.away import packed, unpack
+from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.outcome import Outcome, run_one
+from harness.campaigns.workers import Workers, each
 from harness.db import bugs_of
 from harness.errors import UsageError
-from harness.hunt.away import packed, unpack
-from harness.hunt.draws import Draws
-from harness.hunt.executors import Workers, each
-from harness.hunt.one import Outcome, run_one
 from harness.results import plan_run
 from harness.verdicts import UNKNOWN
 

@@ -9,7 +9,7 @@ the workloads that suit them. Later draws prefer what was drawn seldom, and most
 widens the windows in which others do harm.
 
 In a simulation half of these vary an earlier run that has reached rare points, see
-`harness.hunt.guidance`. On real servers the seed alone decides: their code marks no points.
+`guidance`. On real servers the seed alone decides: their code marks no points.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from harness.campaigns import lengths
+from harness.campaigns.hunt.guidance import Guide
 from harness.db import Trial, hunting_of
 from harness.errors import UsageError
-from harness.hunt import lengths
-from harness.hunt.guidance import Guide
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault

@@ -48,7 +48,7 @@ class Workers:
 
 
 class _Child:
-    """A process that makes calls, see `harness.hunt.child`."""
+    """A process that makes calls, see `harness.campaigns.child`."""
 
     def __init__(self) -> None:
         self._interrupted = False
@@ -56,7 +56,7 @@ class _Child:
         with theirs:
             # A session of its own: the terminal's Ctrl-C reaches it through this process, once.
             self._process = subprocess.Popen(
-                python_command("harness.hunt.child", str(theirs.fileno())),
+                python_command("harness.campaigns.child", str(theirs.fileno())),
                 pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                 start_new_session=True, env=with_users_path(),
             )  # fmt: skip

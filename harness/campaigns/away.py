@@ -9,9 +9,9 @@ import zipfile
 from pathlib import Path
 
 from harness import pipeline
+from harness.campaigns.outcome import Outcome, Signature, run_one, told
+from harness.campaigns.shrinking.shrink import shrink
 from harness.errors import UsageError
-from harness.hunt.one import Outcome, Signature, run_one, told
-from harness.hunt.shrink import shrink
 from harness.results import Run
 from harness.spec import Spec
 

@@ -1,0 +1,1 @@
+"""Fuzzing (`harness hunt`): generates random runs and groups their failures."""

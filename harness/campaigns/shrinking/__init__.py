@@ -1,0 +1,1 @@
+"""Minimizes failing simulated runs (`harness shrink`)."""
