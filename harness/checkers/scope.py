@@ -11,11 +11,11 @@ was rejected: a second account, which those runs lack, and which may differ from
 from __future__ import annotations
 
 import re
-from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Protocol, runtime_checkable
 
+from harness.checkers.durability.ledger import Ledger
 from harness.checkers.durability.write_risk import RiskWindow, failovers, primary_terms
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
@@ -26,7 +26,7 @@ from harness.history.events import (
     RolesSeen,
     SlotsSeen,
 )
-from harness.history.operations import Op, Pair
+from harness.history.operations import Op
 from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
@@ -194,44 +194,22 @@ def _failovers(recorded: Recorded, workload: Acting) -> list[Change] | None:
     found = failovers(recorded, workload.reads)
     if not found:
         return [] if primary_terms(recorded) else None
-    writes = _Writes(recorded, workload)
-    return [
-        Change(
-            shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(writes.count, risks))
-        )
-        for shard, old, new, time, risks in found
-    ]
+    ledger = Ledger.by_kind(recorded.primary_pairs, workload.reads)
+    last_read = {
+        key: p.invoke.time
+        for p in recorded.primary_pairs
+        if p.type == "ok" and p.invoke.f in workload.reads
+        for key in workload.keys_of(p.invoke)
+    }
 
-
-class _Writes:
-    """Acknowledged writes by the node that acknowledged them, and when keys were read last."""
-
-    def __init__(self, recorded: Recorded, workload: Acting) -> None:
-        self._keys_of = workload.keys_of
-        self._by_node: dict[str | None, list[Pair]] = {}
-        self._read_at: dict[str, int] = {}
-        for p in recorded.primary_pairs:
-            if p.type != "ok" or p.done is None:
-                continue
-            if p.invoke.f in workload.reads:
-                for key in self._keys_of(p.invoke):
-                    self._read_at[key] = p.invoke.time
-            else:
-                self._by_node.setdefault(p.done.node, []).append(p)
-        for its in self._by_node.values():
-            its.sort(key=_acknowledged)
-
-    def count(self, window: RiskWindow) -> int:
-        """Return how many writes in a window are to keys that were read after the failover, so that
-        their loss would have been seen."""
-        its = self._by_node.get(window.node, [])
-        first, last = (bisect_left(its, t, key=_acknowledged) for t in (window.start, window.end))
+    def at_risk(window: RiskWindow) -> int:
+        """Count the writes in a window whose loss a later read of their keys would have shown."""
         return sum(
-            any(self._read_at.get(key, -1) > window.visible_at for key in self._keys_of(p.invoke))
-            for p in its[first:last]
+            any(last_read.get(k, -1) > window.visible_at for k in workload.keys_of(w.pair.invoke))
+            for w in ledger.acknowledged_by(window.node, window.start, window.end)
         )
 
-
-def _acknowledged(pair: Pair) -> int:
-    assert pair.done is not None
-    return pair.done.time
+    return [
+        Change(shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(at_risk, windows)))
+        for shard, old, new, time, windows in found
+    ]

@@ -85,6 +85,11 @@ class Pair(msgspec.Struct, gc=False):
         return self.done.type if self.done is not None else "info"
 
     @property
+    def outcome(self) -> Op:
+        """The completion if it is ok, else the invocation."""
+        return self.done if self.done is not None and self.done.type == "ok" else self.invoke
+
+    @property
     def value(self) -> Any:
         """The value of the completion if it is ok, else that of the invocation."""
         if self.done is not None and self.done.type == "ok":

@@ -10,8 +10,8 @@ from typing import Any, Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.durability.acknowledged import Effect
-from harness.checkers.durability.log_audit import LogAudit, Traced
+from harness.checkers.durability.ledger import Effect, Traced
+from harness.checkers.durability.log_audit import LogAudit
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment

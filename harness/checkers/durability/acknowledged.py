@@ -1,33 +1,35 @@
-"""What a write concern protects: writes that were acknowledged, not those that others read before.
+"""Checks what a write concern protects: acknowledged writes, but not writes that were only read.
 
-With asynchronous replication a primary shows a write at once, so an answer may depend on one that
-too few replicas have, and that a failover loses.
+With asynchronous replication a primary exposes a write at once, so a reply may depend on a write
+that too few replicas have, and that a failover loses.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from itertools import accumulate
 from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from harness.checkers.durability.log_audit import Traced
+from harness.checkers.durability.ledger import Effect, Ledger, Traced, Write
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
-from harness.history.operations import History, Op, Pair
+from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
-
-Effect = tuple[str, ...]
 
 
 @runtime_checkable
 class TellsDependencies(Traced, Protocol):
-    """A workload that can tell what the answers of its operations depend on. `reads`, `keys_of`:
-    see `Workload`. `blind`: the kinds whose answers depend on writes that they don't show, as a sum
-    does. `protected`: the claims that are judged by what was acknowledged."""
+    """A workload that knows which writes its replies depend on.
+
+    Attributes:
+        reads: The kinds of operation that cannot write.
+        blind: The kinds whose replies depend on writes that they do not show, as a sum does.
+        protected: The checks that ignore replies which depend on unconfirmed writes.
+    """
 
     reads: frozenset[str]
     blind: frozenset[str]
@@ -50,22 +52,25 @@ class Separable(Protocol):
 
 
 class AcknowledgedOnly:
-    """A claim about a history without its exposed answers: those that depend on a write that was
-    not confirmed by then. A write is confirmed when it is acknowledged, when another one that is
-    acknowledged has seen it, as enough replicas have that one and all that came before it, or when
-    a final read shows it. An operation that did not write confirms nothing: WAIT speaks of the
-    writes of its own connection."""
+    """Runs a checker on a history without its exposed replies, which depend on a write that was not
+    yet confirmed.
+
+    A write is confirmed when it is acknowledged, when a final read shows it, or when an
+    acknowledged write has observed it, because the replicas of that write also have all earlier
+    writes. An operation that did not write confirms nothing: a write concern covers only the writes
+    of its own connection.
+    """
 
     def __init__(
         self, checker: Checker, workload: TellsDependencies, *, alone: bool = True
     ) -> None:
-        """`alone`: no other claim judges the same, so that it matters if this one is undecided."""
+        """`alone`: no other check covers the same property, so an unknown verdict counts."""
         self._checker = checker
         self._workload = workload
         self._alone = alone
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        confirmed = _Confirmed(recorded, self._workload)
+        confirmed = _Confirmations(recorded, self._workload)
         final = recorded.final_index
         changed: dict[int, Op | None] = {}
         exposed = 0
@@ -106,66 +111,64 @@ class AcknowledgedOnly:
         return {invoke.index: None, done.index: None}
 
 
-class _Confirmed:
-    """When the writes of a history were confirmed, as places in it."""
+class _Confirmations:
+    """The index in the history at which each write was confirmed."""
 
     def __init__(self, recorded: Recorded, workload: TellsDependencies) -> None:
         self._workload = workload
+        traced = Ledger.by_effects(recorded.primary_pairs, workload)
+        possible = (write for write in traced.writes if write.pair.type != "fail")
+        self._together = {effect: write.effects for write in possible for effect in write.effects}
+        self._before: dict[Effect, Effect] = {}  # the preceding element of a list
         self._when: dict[Effect, int] = {}
-        self._together: dict[Effect, list[Effect]] = {}  # the effects of one operation
-        self._before: dict[Effect, Effect] = {}  # the element of a list before another one
-        self._find(recorded)
-        writes: dict[str, list[tuple[int, int]]] = {}  # by key: when asked for, when confirmed
-        for p in recorded.primary_pairs:
-            if p.type != "fail" and p.invoke.f not in workload.reads:
-                for key in workload.keys_of(p.invoke):
-                    writes.setdefault(key, []).append((p.invoke.index, self._of(p)))
-        # By key, for each write, when it and all that were asked for before it were confirmed.
-        self._asked = {key: [asked for asked, _ in its] for key, its in writes.items()}
-        self._all = {key: list(accumulate((c for _, c in w), max)) for key, w in writes.items()}
+        acks = [(w.op.index, effect) for w in traced.acknowledged for effect in w.effects]
+        for index, effect in sorted([*acks, *self._observations(recorded)]):
+            self._confirm(effect, index)
+        by_key: dict[str, list[Write]] = {}
+        for write in Ledger.by_kind(recorded.primary_pairs, workload.reads).writes:
+            for key in workload.keys_of(write.pair.invoke) if write.pair.type != "fail" else ():
+                by_key.setdefault(key, []).append(write)
+        # By key, for each write: its invocation, and when it and all earlier ones were confirmed.
+        self._invoked = {key: [w.pair.invoke.index for w in ws] for key, ws in by_key.items()}
+        self._all = {key: list(accumulate(map(self._of, ws), max)) for key, ws in by_key.items()}
 
-    def _find(self, recorded: Recorded) -> None:
+    def _observations(self, recorded: Recorded) -> Iterator[tuple[int, Effect]]:
+        """Yield the effects that acknowledged writes and final reads observed, each with the index
+        of the reply. Record the order of the list elements in all replies."""
         workload, final = self._workload, recorded.final_index
-        at: list[tuple[int, Effect]] = []
         for p in recorded.primary_pairs:
-            done = p.done if p.type == "ok" else None
-            effects = workload.effects(done or p.invoke) if p.type != "fail" else []
-            self._together.update(dict.fromkeys(effects, effects))
-            if done is None:
+            if p.type != "ok" or p.done is None:
                 continue
-            at += [(done.index, effect) for effect in effects]
-            shown = workload.shown(done)
-            if workload.wrote(done) or (final is not None and p.invoke.index >= final):
-                at += [(done.index, effect) for effect in shown]
+            shown = workload.shown(p.done)
+            if workload.wrote(p.done) or (final is not None and p.invoke.index >= final):
+                yield from ((p.done.index, effect) for effect in shown)
             last: dict[str, Effect] = {}
             for effect in shown:
                 if effect[0] == "RPUSH":
                     if effect[1] in last:
                         self._before.setdefault(effect, last[effect[1]])
                     last[effect[1]] = effect
-        for index, effect in sorted(at):
-            self._confirm(effect, index)
 
     def _confirm(self, effect: Effect, index: int) -> None:
         """Note that a write was confirmed, and with it what happened together and before it."""
         waiting = [effect]
         while waiting:
             each = waiting.pop()
-            if each in self._when:  # earlier: places come in order
+            if each in self._when:  # earlier, because indices arrive in order
                 continue
             self._when[each] = index
             waiting += self._together.get(each, [])
             if each in self._before:
                 waiting.append(self._before[each])
 
-    def _of(self, pair: Pair) -> int:
-        if pair.type == "ok" and pair.done is not None:
-            return pair.done.index
-        effects = self._workload.effects(pair.invoke)
+    def _of(self, write: Write) -> int:
+        if write.pair.type == "ok":
+            return write.op.index
+        effects = self._workload.effects(write.op)
         return max((self._when.get(effect, OPEN) for effect in effects), default=OPEN)
 
     def missing(self, done: Op) -> set[Effect]:
-        """Return the writes that an answer shows and that were not confirmed by then."""
+        """Return the writes that a reply shows and that were not confirmed by then."""
         return {
             effect
             for effect in self._workload.shown(done)
@@ -173,17 +176,17 @@ class _Confirmed:
         }
 
     def all_by(self, done: Op) -> bool:
-        """Return whether all writes to an operation's keys that were asked for before its answer
+        """Return whether all writes to an operation's keys that were invoked before its reply
         were confirmed by then."""
         for key in self._workload.keys_of(done):
-            count = bisect_left(self._asked.get(key, ()), done.index)
+            count = bisect_left(self._invoked.get(key, ()), done.index)
             if count and self._all[key][count - 1] > done.index:
                 return False
         return True
 
 
 class Measurement:
-    """A claim that is not judged."""
+    """A check whose result is reported, but does not affect the verdict."""
 
     def __init__(self, checker: Checker) -> None:
         self._checker = checker

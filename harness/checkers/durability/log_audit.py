@@ -9,9 +9,8 @@ from typing import Any, Final, Protocol, runtime_checkable
 import msgspec
 
 from harness.checkers.durability.commit_time import EARLY, SlowSyncs
-from harness.checkers.findings import (
-    Findings,
-)
+from harness.checkers.durability.ledger import Effect, Ledger, Traced
+from harness.checkers.findings import Findings
 from harness.checkers.linearizability.actions import action_text, noun_of_key
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -34,24 +33,11 @@ SPLIT: Final = TYPES["torn-log-entry"]
 DIFFER: Final = TYPES["state-differs-from-log"]
 
 
-class Traced(Protocol):
-    """A workload whose operations leave distinct effects in the log."""
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return what an operation leaves in the log if it happened: the first words of effects,
-        distinct from those of every other operation."""
-        ...
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the effects that a successful operation observed, so they must be in the log."""
-        ...
-
-
 @runtime_checkable
 class Atomic(Protocol):
     """A workload whose operations leave effects that are not distinct, beside one that is."""
 
-    def beside(self, op: Op) -> list[tuple[str, ...]]:
+    def beside(self, op: Op) -> list[Effect]:
         """Return the effects that must be in the entry that has the first of `effects`."""
         ...
 
@@ -91,9 +77,10 @@ class LogAudit:
         ]
         logged = Counter(effect for effects in entries for effect in effects)
         findings = Findings(recorded)
-        examples = self._wrong(findings, recorded, logged)
-        examples += self._split(findings, recorded, entries)
-        self._early(findings, recorded)
+        ledger = Ledger.by_effects(recorded.pairs, self._workload)
+        examples = self._wrong(findings, recorded, ledger, logged)
+        examples += self._split(findings, ledger, entries)
+        self._early(findings, recorded, ledger)
         problems = findings.summary()
         wrong = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
@@ -135,15 +122,15 @@ class LogAudit:
         return Verdict(valid=True, why=why, evidence=evidence)
 
     def _wrong(
-        self, findings: Findings, recorded: Recorded, logged: Counter[tuple[str, ...]]
+        self, findings: Findings, recorded: Recorded, ledger: Ledger, logged: Counter[Effect]
     ) -> list[dict[str, Any]]:
         """Add the operations that disagree with the log; return them as `examples`."""
         committed = set(logged)
         examples = []
-
+        effects = {write.op.index: write.effects for write in ledger.writes}
         for p in recorded.pairs:
-            op = p.done if p.type == "ok" and p.done is not None else p.invoke
-            for effect in self._workload.effects(op):
+            op = p.outcome
+            for effect in effects.get(op.index, ()):
                 count = logged[effect]
                 if p.type == "ok" and count == 0:
                     _report(findings, UNLOGGED, p, p, time=recorded.ended_at)
@@ -162,18 +149,17 @@ class LogAudit:
                         examples.append(_example(UNCOMMITTED, op, effect))
         return examples
 
-    def _early(self, findings: Findings, recorded: Recorded) -> None:
+    def _early(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
         """Add the operations that were answered before a write that they made or showed could be on
         any disk. That needs no failure which loses it."""
         syncs = SlowSyncs(recorded)
         if not syncs.faults:
             return
-        due: dict[tuple[str, ...], tuple[int, Pair]] = {}
-        for p in recorded.pairs:
-            op = p.done if p.type == "ok" and p.done is not None else p.invoke
+        due: dict[Effect, tuple[int, Pair]] = {}
+        for p, _, effects in ledger.writes:
             durable = syncs.durable(p.invoke.time)
             if durable > p.invoke.time and p.type != "fail":
-                due |= dict.fromkeys(self._workload.effects(op), (durable, p))
+                due |= dict.fromkeys(effects, (durable, p))
         for p in recorded.pairs:
             if p.type != "ok" or p.done is None:
                 continue
@@ -187,18 +173,16 @@ class LogAudit:
                     break
 
     def _split(
-        self, findings: Findings, recorded: Recorded, entries: Sequence[Sequence[tuple[str, ...]]]
+        self, findings: Findings, ledger: Ledger, entries: Sequence[Sequence[Effect]]
     ) -> list[dict[str, Any]]:
         """Add the operations whose effects are not all in one entry; return them as `examples`."""
         examples = []
         place = {effect: n for n, effects in enumerate(entries) for effect in effects}
         members = [set(effects) for effects in entries]
         atomic = self._workload if isinstance(self._workload, Atomic) else None
-        for p in recorded.pairs:
-            op = p.done if p.type == "ok" and p.done is not None else p.invoke
-            effects = self._workload.effects(op)
+        for p, op, effects in ledger.writes:
             found = {place[effect] for effect in effects if effect in place}
-            if atomic is not None and effects:
+            if atomic is not None:
                 effects = [*effects, *atomic.beside(op)]
             if len(effects) < 2 or p.type == "fail":
                 continue

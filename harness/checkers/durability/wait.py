@@ -1,4 +1,4 @@
-"""Writes that every replica has, as WAIT said: no later read may show what was there before."""
+"""Checks that writes which every replica has confirmed are never lost."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Hashable, Iterable, Iterator, M
 from functools import cache, partial
 from itertools import accumulate
 
+from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
@@ -20,18 +21,19 @@ STALE = TYPES["replicated-write-stale-read"]
 
 
 class KeptByReplicas:
-    """The claim that a write, or an `append` to a list, survives a change of the primary if it was
-    completed `everywhere`.
+    """Checks that a `write`, or an `append` to a list, survives a failover if its completion is
+    marked `everywhere`.
 
-    That holds also with asynchronous replication, and at every node, as each had the write. A read
-    violates it if it was invoked later, and returned nothing, the value of a write that was
-    acknowledged before this one was invoked, or a list without the element. WAIT speaks of memory,
-    not of disks: nothing is claimed of a write and a read if a fault ended a process in between,
-    nor if slots moved meanwhile: the replicas of the shard that gets a key have it later.
+    That holds even with asynchronous replication, and at every node. A later read violates it by
+    returning nothing, a value that the write had replaced, or a list without the element.
+
+    Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
+    process in between. The same goes for a slot migration, because the replicas of the receiving
+    shard get a key later than its primary.
     """
 
     def __init__(self, ending: Container[str], moving: Container[str] = ()) -> None:
-        """`ending`: the kinds of fault that end processes; `moving`: that move slots."""
+        """`ending`: the kinds of fault that stop processes; `moving`: that migrate slots."""
         self._ending = ending
         self._moving = moving
 
@@ -51,10 +53,10 @@ class KeptByReplicas:
         breaks = _Breaks(self._breaks(recorded))
         writes = reads = 0
         for pairs in by_key.values():
-            sure = [p for p in pairs if p.done is not None and p.done.everywhere]
-            writes += len(sure)
-            if sure:
-                reads += _check_key(pairs, sure, breaks, findings)
+            ledger = Ledger.by_kind(pairs, reads={"read"})
+            writes += sum(write.op.everywhere for write in ledger.acknowledged)
+            ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
+            reads += _check_key(ledger, ok_reads, breaks, findings)
         evidence = {"writes": writes, "reads": reads}
         if findings:
             return findings.verdict(evidence)
@@ -72,7 +74,7 @@ class KeptByReplicas:
 
 
 class _Breaks:
-    """The times across which nothing is claimed, each from one place in the history to another."""
+    """The spans of the history, as indices, across which writes and reads are not compared."""
 
     def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(spans)
@@ -80,25 +82,24 @@ class _Breaks:
         self._ends = list(accumulate((end for _, end in ordered), max))  # of all so far
 
     def between(self, write: Pair, read: Pair) -> bool:
-        """Return whether there was one from the call of a write to the end of a read."""
+        """Return whether a span lies between the invocation of a write and the end of a read."""
         begun = bisect(self._begins, _done(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
 
-def _check_key(pairs: list[Pair], sure: list[Pair], breaks: _Breaks, findings: Findings) -> int:
-    """Check the reads of a key; return how many were invoked after one of the `sure` writes."""
-    acknowledged = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "write" and p.type == "ok"}
-    reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
-    sure = sorted(sure, key=_done)
+def _check_key(ledger: Ledger, reads: list[Pair], breaks: _Breaks, findings: Findings) -> int:
+    """Check the reads of a key. Return how many followed a write that every replica confirmed."""
+    by_value = {w.pair.invoke.value[1]: w.pair for w in ledger.acknowledged if w.op.f == "write"}
+    replicated = sorted((w.pair for w in ledger.acknowledged if w.op.everywhere), key=_done)
     latest: Pair | None = None  # of the writes completed so far, the one that was invoked last
     appended: list[Pair] = []
     last_seen = cache(partial(_last_reads, reads))
     count = at = 0
-    for read in sorted(reads, key=lambda p: p.invoke.index):
-        while at < len(sure) and _done(sure[at]) < read.invoke.index:
-            if latest is None or sure[at].invoke.index > latest.invoke.index:
-                latest = sure[at]
-            appended.append(sure[at])
+    for read in reads:
+        while at < len(replicated) and _done(replicated[at]) < read.invoke.index:
+            if latest is None or replicated[at].invoke.index > latest.invoke.index:
+                latest = replicated[at]
+            appended.append(replicated[at])
             at += 1
         if latest is None or breaks.between(latest, read):
             continue
@@ -108,16 +109,10 @@ def _check_key(pairs: list[Pair], sure: list[Pair], breaks: _Breaks, findings: F
             known = [p for p in appended if not breaks.between(p, read)]
             lost = next((p for p in known if p.invoke.value[1] not in value), None)
             if lost is not None:
-                _report(
-                    findings,
-                    read,
-                    f"{counted(len(value), 'value')} without it",
-                    None,
-                    lost,
-                    last_seen,
-                )
+                saw = f"{counted(len(value), 'value')} without it"
+                _report(findings, read, saw, None, lost, last_seen)
             continue
-        shown = acknowledged.get(value)
+        shown = by_value.get(value)
         if value is None or (shown is not None and _done(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
             _report(findings, read, seen, shown, latest, last_seen)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from harness.checkers.durability.ledger import Ledger
 from harness.checkers.durability.replica_lag import ReplicaLag
 from harness.history.events import Primaries
 from harness.history.recorded import Recorded
@@ -68,12 +68,14 @@ def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
     shards = primary_terms(recorded)
     if all(len(terms) < 2 for terms in shards.values()):
         return []
-    writes, lag, end = _WriteTimes(recorded, reads), ReplicaLag(recorded), recorded.ended_at + 1
+    ledger = Ledger.by_kind(recorded.primary_pairs, reads)
+    lag, end = ReplicaLag(recorded), recorded.ended_at + 1
     found = []
     for shard, terms in shards.items():
         for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
             again = next((at for at, node in terms[i + 2 :] if node == old), end)
-            start = min(lag.behind_since(new, old, since), writes.end_of(old, since)) - RISK_NS
+            stopped = _served_until(ledger, old, since)
+            start = min(lag.behind_since(new, old, since), stopped) - RISK_NS
             windows = [
                 RiskWindow(node, max(start, first), until, since)
                 for node, first, until in _missed_terms(terms[: i + 1], new, again)
@@ -113,30 +115,10 @@ def _reloads(recorded: Recorded) -> Iterator[RiskWindow]:
                     yield from (RiskWindow(node, 0, healed, began.time) for node in set(nodes))
 
 
-class _WriteTimes:
-    """When each node acknowledged writes, and when writes failed."""
-
-    def __init__(self, recorded: Recorded, reads: Container[str]) -> None:
-        self._acknowledged: dict[str | None, list[int]] = {}
-        self._failed: list[int] = []
-        for p in recorded.primary_pairs:
-            if p.invoke.f in reads:
-                continue
-            if p.type == "ok" and p.done is not None:
-                self._acknowledged.setdefault(p.done.node, []).append(p.done.time)
-            else:
-                self._failed.append(p.invoke.time)
-        for times in (self._failed, *self._acknowledged.values()):
-            times.sort()
-
-    def end_of(self, old: str, replaced_at: int) -> int:
-        """Return when a replaced primary stopped serving: at its last acknowledgement if writes
-        failed after that, else at the failover."""
-        times = self._acknowledged.get(old, [])
-        before = bisect_left(times, replaced_at)
-        if not before:
-            return replaced_at
-        last = times[before - 1]
-        tried = bisect_right(self._failed, last)
-        failed = tried < len(self._failed) and self._failed[tried] <= replaced_at
-        return last if failed else replaced_at
+def _served_until(ledger: Ledger, old: str, replaced_at: int) -> int:
+    """Return when a replaced primary stopped serving: at its last acknowledgement if writes failed
+    after that, else at the failover."""
+    last = max((write.time for write in ledger.acknowledged_by(old, 0, replaced_at)), default=None)
+    if last is not None and any(last < w.time <= replaced_at for w in ledger.unacknowledged):
+        return last
+    return replaced_at

@@ -1,0 +1,104 @@
+"""The ledger: the writes of a history, with their outcomes and acknowledgements.
+
+Every check for lost writes reads or filters a ledger. Checks that only count writes build it from
+the kinds of operation. Checks that follow single writes build it from their effects.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import cached_property
+from operator import attrgetter
+from typing import Final, NamedTuple, Protocol
+
+from harness.history.columns import OPEN
+from harness.history.operations import Op, Pair
+
+# The trace of a write: (action, key, value). Checkers compare effects for equality and use their
+# keys. The names of the actions are up to the workload or its binding.
+Effect = tuple[str, ...]
+
+_TIME: Final = attrgetter("time")
+
+
+class Traced(Protocol):
+    """A workload whose writes can be told apart by their effects."""
+
+    def effects(self, op: Op) -> list[Effect]:
+        """Return the effects that an operation has if it is executed. No other operation has any
+        of them."""
+        ...
+
+    def shown(self, op: Op) -> list[Effect]:
+        """Return the effects that a successful operation observed."""
+        ...
+
+
+class Write(NamedTuple):
+    """An operation that wrote, or tried to.
+
+    Attributes:
+        pair: The invocation and its completion.
+        op: The completion if the write was acknowledged, else the invocation.
+        effects: Its effects; empty in a ledger that was not built from effects.
+    """
+
+    pair: Pair
+    op: Op
+    effects: Sequence[Effect] = ()
+
+    @property
+    def time(self) -> int:
+        """When the write was acknowledged, or else invoked, in ns."""
+        return self.op.time
+
+    @property
+    def node(self) -> str | None:
+        """The node that acknowledged the write."""
+        return self.op.node
+
+
+class Ledger:
+    """Writes of any outcome. `writes` has them in order of invocation."""
+
+    def __init__(self, writes: Iterable[Write]) -> None:
+        self.writes = list(writes)
+
+    @classmethod
+    def by_kind(cls, pairs: Iterable[Pair], reads: Container[str]) -> Ledger:
+        """Return the ledger of all operations except the kinds in `reads`."""
+        return cls(Write(p, p.outcome) for p in pairs if p.invoke.f not in reads)
+
+    @classmethod
+    def by_effects(cls, pairs: Iterable[Pair], workload: Traced) -> Ledger:
+        """Return the ledger of the operations that have effects."""
+        ops = ((p, p.outcome) for p in pairs)
+        return cls(Write(p, op, effects) for p, op in ops if (effects := workload.effects(op)))
+
+    def where(self, predicate: Callable[[Write], object]) -> Ledger:
+        """Return the ledger of the writes that satisfy a predicate."""
+        return Ledger(filter(predicate, self.writes))
+
+    @cached_property
+    def acknowledged(self) -> list[Write]:
+        """The acknowledged writes, by the time of acknowledgement."""
+        return sorted((w for w in self.writes if w.pair.type == "ok"), key=_TIME)
+
+    @cached_property
+    def unacknowledged(self) -> list[Write]:
+        """The failed and indeterminate writes, by the time of invocation."""
+        return sorted((w for w in self.writes if w.pair.type != "ok"), key=_TIME)
+
+    def acknowledged_by(self, node: str | None, start: int, end: int = OPEN) -> Iterator[Write]:
+        """Yield the writes that a node acknowledged from `start` until before `end`, in ns."""
+        writes = self._by_node.get(node, [])
+        first, last = (bisect_left(writes, time, key=_TIME) for time in (start, end))
+        return (writes[i] for i in range(first, last))
+
+    @cached_property
+    def _by_node(self) -> dict[str | None, list[Write]]:
+        by_node: dict[str | None, list[Write]] = {}
+        for write in self.acknowledged:
+            by_node.setdefault(write.node, []).append(write)
+        return by_node
