@@ -285,6 +285,10 @@ MODULES: Final = {
     "targets.redis_model.__main__": "targets.replicated.redis_model.__main__",
     "targets.redis_model.server": "targets.replicated.redis_model.node",
     "targets.redis_model.target": "targets.replicated.redis_model.target",
+    "targets.replicated.atomic": "targets.replicated.cluster.atomic",
+    "targets.replicated.moves": "targets.replicated.cluster.moves",
+    "targets.replicated.owners": "targets.replicated.cluster.view",
+    "targets.replicated.repair": "targets.replicated.cluster.repair",
     "targets.vanilla": "targets.replicated.vanilla",
 }  # fmt: skip
 

@@ -21,8 +21,9 @@ from harness.db import TargetInfo, TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
 from harness.inputs.addresses import shown
+from targets.replicated.base import START_TIMEOUT_S
 from targets.replicated.durability import ask_settings, weakness_of_nodes
-from targets.replicated.operator import START_TIMEOUT_S, OperatorFailover
+from targets.replicated.operator import OperatorFailover
 
 PASSWORD = "HARNESS_PASSWORD"
 OF_ALL = ("host", "port", "dir", "node")

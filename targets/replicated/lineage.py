@@ -8,7 +8,7 @@ that never got its primary's history, as one that waits for its first copy: who 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,21 +24,6 @@ class Claim:
     id: str
     second_id: str
     offset: int
-
-
-def behind(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | None:
-    """Return by how many bytes a replica is behind a primary, from what both say of their
-    replication; None if it does not have a part of the primary's history."""
-    if replica.get("role") != "slave" or primary.get("role") != "master":
-        return None
-    at = int(replica.get("slave_repl_offset", replica["master_repl_offset"]))
-    history = replica["master_replid"]
-    if history != primary["master_replid"] and (
-        history != primary.get("master_replid2")
-        or at >= int(primary.get("second_repl_offset", -1))  # that of the next byte
-    ):
-        return None
-    return max(0, int(primary["master_repl_offset"]) - at)  # it was asked a moment later
 
 
 class Lineage:

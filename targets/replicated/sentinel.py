@@ -12,7 +12,7 @@ primary, and a Sentinel would have forgotten the others and its votes.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -36,6 +36,7 @@ from harness.inputs.typed import seconds
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.topology import Topology
 from targets.control import Refreshed, suppress_unless_refused
+from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer
 from targets.replicated.discovery import fields_of, watched, watched_nodes
 from targets.replicated.guides import Questions, SentinelGuide
@@ -56,6 +57,31 @@ OWN: Mapping[str, str] = {
 }
 
 TIMES = ("down-after-milliseconds", "failover-timeout")
+
+
+class _MonitoredServers(AttachedServers):
+    """Running servers whose primary is chosen by their Sentinels."""
+
+    def __init__(
+        self, query_sentinels: Callable[[], Awaitable[Callable[[], None]]], *arguments: Any
+    ) -> None:
+        super().__init__(*arguments)
+        self._query_sentinels = query_sentinels
+
+    async def has_caught_up(self, node: str) -> bool:
+        """A replaced primary stays a primary until a Sentinel demotes it, which may take 10 s."""
+        return not await self._control.is_primary(node) and await super().has_caught_up(node)
+
+    async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
+        apply_claims = await super()._query_claims()
+        apply_reports = await self._query_sentinels()
+
+        def apply() -> Sequence[Sequence[Claim]]:
+            claims = apply_claims()
+            apply_reports()  # last, so that the Sentinels overrule the nodes
+            return claims
+
+        return apply
 
 
 class Sentinel(Vanilla):
@@ -92,6 +118,10 @@ class Sentinel(Vanilla):
         self._configured: set[str] = set()  # processes whose configuration file exists
         self._asked = Refreshed(env, self._ask_sentinels, ASK_EVERY_NS)
         if self.starter is None:
+            self._attached = _MonitoredServers(
+                self._ask_sentinels, env, self.control, options.credentials, self._known,
+                self.topology,
+            )  # fmt: skip
             self._attach(options)
             return
         if not isinstance(env, CanAnnounce):
@@ -270,15 +300,10 @@ class Sentinel(Vanilla):
             and int(seen["num-other-sentinels"]) >= len(self.sentinels) - 1
         )
 
-    async def _linked(self, node: str) -> bool:
+    async def _has_expected_role(self, node: str) -> bool:
         if self._watching:
             await self._asked.now()
-        return await super()._linked(node)
-
-    async def _in_step(self, node: str) -> bool:
-        """Return whether a server follows the primary. One that was replaced goes on as a primary
-        of its own until a Sentinel demotes it, which may take 10 s."""
-        return not await self.control.is_primary(node) and await super()._in_step(node)
+        return await super()._has_expected_role(node)
 
     async def roles(self) -> list[NodeRole]:
         told = await super().roles()
@@ -291,7 +316,7 @@ class Sentinel(Vanilla):
 
     def topology(self) -> Topology:
         self._asked.refresh()
-        return self._now
+        return self._known.current
 
     async def close(self) -> None:
         await self._asked.close()
@@ -356,9 +381,9 @@ class Sentinel(Vanilla):
             newest = max(self._reports.values(), key=self._recency)
             self._epoch = int(newest["config-epoch"])
             node = self._node_at((newest["ip"], int(newest["port"])))
-            (shard,) = self._now.shards
+            (shard,) = self._known.current.shards
             if node is not None and node != shard.primary:
-                self._announce(shard, node)
+                self._known.set_primary(shard, node)
 
         return keep
 
@@ -368,20 +393,7 @@ class Sentinel(Vanilla):
         equal reports, the current primary wins."""
         node = self._node_at((report["ip"], int(report["port"])))
         settled = "failover_in_progress" not in report["flags"]
-        return int(report["config-epoch"]), settled, node == self._now.shards[0].primary
-
-    async def _ask_all(self) -> Callable[[], Sequence[Sequence[Claim]]]:
-        """Ask servers that ran already which of them claim to be primaries. Which one is, the
-        Sentinels decide."""
-        follow = await super()._ask_all()
-        keep = await self._ask_sentinels()
-
-        def kept() -> Sequence[Sequence[Claim]]:
-            claims = follow()
-            keep()
-            return claims
-
-        return kept
+        return int(report["config-epoch"]), settled, node == self._known.current.shards[0].primary
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         others = (*self.env.nodes, *self.env.client_hosts) if self._balancer is not None else ()
@@ -397,7 +409,7 @@ class Sentinel(Vanilla):
         asked = self._questions.setdefault(client_host, Questions())
         return SentinelGuide(self._name, self.sentinels, open_to, self._node_at, asked)
 
-    def _kind_of_connection(self, *, readonly: bool) -> dict[str, bool]:
+    def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"of_primary": not readonly}  # a Sentinel may not know yet that it was replaced
 
     # --- failovers
@@ -430,17 +442,17 @@ class Sentinel(Vanilla):
     async def hand_over(self, node: str) -> dict[str, Any]:
         return await self.promote(node)
 
-    async def _finish(self, node: str) -> None:
+    async def _finish_role_change(self, node: str) -> None:
         """Leave it to the Sentinels which role a node gets."""
-        self._unheard.pop(node, None)
+        self._unconfirmed.pop(node, None)
 
     async def _demote(self, node: str) -> None:
-        await self._finish(node)
+        await self._finish_role_change(node)
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
         """Do nothing: the Sentinels do it."""
         for node in nodes:
-            self._unheard.pop(node, None)
+            self._unconfirmed.pop(node, None)
         return []
 
 

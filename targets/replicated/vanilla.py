@@ -33,6 +33,7 @@ from targets.replicated.durability import DURABLE, ask_settings, weakness, weakn
 from targets.replicated.evictions import Evictions
 from targets.replicated.listed import with_replicas
 from targets.replicated.operator import SYNCED, OperatorFailover
+from targets.replicated.replication_state import replication_info
 
 # Defaults that suit runs of seconds: short delays in replication, no snapshots, no AOF.
 SHORT_RUNS = {
@@ -299,32 +300,32 @@ class Redis(Vanilla):
     async def hand_over(self, node: str) -> dict[str, Any]:
         """Have the primary hand over (FAILOVER, Redis 6.2 and later): it takes no writes until the
         replica has all that it has."""
-        shard = self._now.of_node(node)
+        shard = self._known.current.of_node(node)
         if shard is None or shard.primary in (None, node):
             raise EnvironmentFailed(f"{node} is not a replica of a known primary")
         old = shard.primary
         assert old is not None
         host, port = self.env.control_address(node)
-        self._unheard.setdefault(old)
+        self._unconfirmed.setdefault(old)
         with suppress_unless_refused():
             await self.control.ask(
                 old, "FAILOVER", "TO", host, port, "TIMEOUT", round(HAND_OVER_S * 1000)
             )
         deadline = self.env.now() + int(2 * HAND_OVER_S * 1e9)
         while not await self.control.is_primary(node):
-            state = (await self._replication(old)).get("master_failover_state")
+            state = (await replication_info(self.control, old)).get("master_failover_state")
             if state == "no-failover" and await self.control.is_primary(old):
-                self._unheard.pop(old, None)
+                self._unconfirmed.pop(old, None)
                 raise EnvironmentFailed(
                     f"{old} aborted the planned failover, and remains the primary"
                 )
             if self.env.now() > deadline:
                 raise EnvironmentFailed(f"the planned failover from {old} to {node} timed out")
             await asyncio.sleep(POLL_S)
-        self._unheard.pop(old, None)
-        self._follow_promoted(shard, node)
+        self._unconfirmed.pop(old, None)
+        self._record_promotion(shard, node)
         await self.repoint(shard.nodes)  # also the old one, by the link that faults can cut
-        its = await self._replication(node)
+        its = await replication_info(self.control, node)
         return {"old": old, "new": node, "new_offset": its.get("second_repl_offset"),
                 "continues": its.get("master_replid2")}  # fmt: skip
 

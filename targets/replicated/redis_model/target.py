@@ -133,7 +133,7 @@ class RedisModel(OperatorFailover):
     async def lag(self) -> dict[str, int]:
         if self.env.simulated:  # a request would make another run of the same seed
             nodes = self._simulated.items()
-            self._said = {
+            self._replication = {
                 name: node.replication()
                 for name, node in nodes
                 if await self.env.state(name) != "dead"

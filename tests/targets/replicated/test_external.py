@@ -62,7 +62,7 @@ def test_two_primaries_are_told_before_the_replica_that_follows_the_other_one(
     async def scenario() -> None:
         async with attached(ports, tmp_path / "run") as target:
             with pytest.raises(EnvironmentFailed, match=r"n1 and n2 each claim to .*, and "):
-                await target._wait_for_replica("n3", 0.5)
+                await target._attached.wait_for_replica("n3", 0.5)
 
     try:
         asyncio.run(scenario())
@@ -123,7 +123,7 @@ def test_what_was_asked_before_does_not_replace_a_newer_answer(
     dead = asyncio.Event()
     answers = iter((dead, None))
 
-    async def replication(node: str) -> dict[str, str]:
+    async def replication(control: object, node: str) -> dict[str, str]:
         waits = next(answers)
         if waits is None:
             return {"role": "master", "master_replid": "a", "master_repl_offset": "1"}
@@ -131,10 +131,10 @@ def test_what_was_asked_before_does_not_replace_a_newer_answer(
         return {}
 
     async def scenario() -> None:
-        monkeypatch.setattr(target, "_replication", replication)
-        before = asyncio.create_task(target._claims.now())
+        monkeypatch.setattr("targets.replicated.attached.replication_info", replication)
+        before = asyncio.create_task(target._attached.claims.now())
         await asyncio.sleep(0)
-        after = asyncio.create_task(target._claims.now())
+        after = asyncio.create_task(target._attached.claims.now())
         await asyncio.sleep(0.01)
         dead.set()
         await asyncio.gather(before, after)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from targets.replicated.lineage import Claim, Lineage, behind
+from targets.replicated.lineage import Claim, Lineage
+from targets.replicated.replication_state import lag_bytes
 
 
 def claim(node: str, id: str, second_id: str = "0", offset: int = 100) -> Claim:
@@ -62,15 +63,15 @@ def replication(role: str, id: str, offset: int, before: str = "", until: int = 
 
 def test_how_far_a_replica_is_behind() -> None:
     primary = replication("master", "b", 150, "a", 101)
-    assert behind(primary, replication("slave", "b", 120)) == 30
-    assert behind(primary, replication("slave", "b", 151)) == 0, "it was asked a moment later"
-    assert behind(primary, replication("slave", "a", 100)) == 50, "it follows the former primary"
-    assert behind(primary, replication("slave", "b", 120) | {"slave_repl_offset": "110"}) == 40
+    assert lag_bytes(primary, replication("slave", "b", 120)) == 30
+    assert lag_bytes(primary, replication("slave", "b", 151)) == 0, "it was asked a moment later"
+    assert lag_bytes(primary, replication("slave", "a", 100)) == 50, "it follows the former primary"
+    assert lag_bytes(primary, replication("slave", "b", 120) | {"slave_repl_offset": "110"}) == 40
 
 
 def test_what_has_another_history_is_not_behind() -> None:
     primary = replication("master", "b", 150, "a", 101)
-    assert behind(primary, replication("slave", "a", 101)) is None, "the primary lacks a byte of it"
-    assert behind(primary, replication("slave", "c", 50)) is None
-    assert behind(primary, replication("master", "b", 100)) is None
-    assert behind(primary, {}) is behind({}, replication("slave", "b", 100)) is None
+    assert lag_bytes(primary, replication("slave", "a", 101)) is None, "the primary lacks a byte of it"
+    assert lag_bytes(primary, replication("slave", "c", 50)) is None
+    assert lag_bytes(primary, replication("master", "b", 100)) is None
+    assert lag_bytes(primary, {}) is lag_bytes({}, replication("slave", "b", 100)) is None

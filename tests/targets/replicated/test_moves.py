@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from harness.redis.client import Credentials
 from targets.control import ControlPath
-from targets.replicated.moves import SLOTS_AT_ONCE, SLOTS_FIRST, Moves
+from targets.replicated.cluster.moves import SLOTS_AT_ONCE, SLOTS_FIRST, Moves
 
 NODES = (
     "id1 h:1@1 master - 0 0 1 connected 0-16383\n"

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from harness.topology import Shard, Topology
+from targets.replicated.cluster.view import as_told, with_moved
 from targets.replicated.discovery import Member
-from targets.replicated.owners import as_told, with_moved
 
 BEFORE = Topology(
     (

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from harness.topology import Shard, Topology
+from targets.replicated.replication_state import KnownTopology
 from targets.replicated.sentinel import Sentinel
 
 Report = dict[str, str] | None
@@ -20,7 +21,9 @@ def report(epoch: int, node: str, flags: str = "master") -> Report:
 def followed(rounds: list[list[Report]]) -> list[str | None]:
     """Return the primary after each round of replies; None stands for a timeout."""
     target: Any = Sentinel.__new__(Sentinel)
-    target._now = Topology((Shard(name="s1", nodes=("n1", "n2", "n3"), primary="n1"),))
+    target._known = KnownTopology(
+        Topology((Shard(name="s1", nodes=("n1", "n2", "n3"), primary="n1"),))
+    )
     target._reports = {}
     target._node_at = lambda address: address[0]
     target.sentinels = [0, 1]
@@ -28,7 +31,7 @@ def followed(rounds: list[list[Report]]) -> list[str | None]:
     async def query(replies: list[Report]) -> str | None:
         target._seen_by = lambda sentinel: asyncio.sleep(0, replies[sentinel])
         (await target._ask_sentinels())()
-        return target._now.shards[0].primary
+        return target._known.current.shards[0].primary
 
     return [asyncio.run(query(replies)) for replies in rounds]
 

@@ -20,7 +20,7 @@ from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.redis.client import Credentials
 from targets.control import ControlPath
-from targets.replicated.atomic import AtomicMoves
+from targets.replicated.cluster.atomic import AtomicMoves
 from targets.replicated.discovery import members
 
 SLOTS_AT_ONCE, LANES, KEYS_AT_ONCE, MIGRATE_MS = 500, 10, 100, 2000

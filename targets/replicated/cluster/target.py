@@ -1,23 +1,19 @@
 """Redis Cluster and Valkey Cluster: shards that own slots, and fail over by themselves.
 
-Who owns which slots is what the nodes say (CLUSTER NODES), and of several that claim a slot the one
-of the newest epoch. No node is believed about the others: one behind a cut tells what was true
-before. The harness makes the cluster, and is its operator where one is needed: `moves` moves slots,
-`repair` gives those without an owner to a node.
+The harness creates the cluster, and acts as its operator where one is needed.
 
 - Nodes announce addresses that lead through the fault proxy, where there is one. By their own ones
   they would find each other past every cut.
-- Nodes are told to stay with their shard (cluster-allow-replica-migration no). But then one that
-  comes back as a primary without slots follows nobody by itself, see `_attach_the_empty`.
+- Replica migration is disabled, so that nodes stay in their shard. See
+  `Membership.demote_empty_primaries` for the consequence.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from msgspec import structs
@@ -31,20 +27,17 @@ from harness.inputs.addresses import shown
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, parted
-from targets.control import POLL_S, ControlPath, Refreshed, fields, suppress_unless_refused
-from targets.replicated.discovery import AWAY, Member, cluster_nodes, members
+from targets.control import POLL_S, fields, suppress_unless_refused
+from targets.replicated.cluster.membership import READY_TIMEOUT_S, Membership
+from targets.replicated.cluster.moves import KINDS, Moves
+from targets.replicated.cluster.repair import SlotRepairs
+from targets.replicated.cluster.view import ClusterView
+from targets.replicated.discovery import AWAY, cluster_nodes, members
 from targets.replicated.guides import ClusterGuide, Questions
-from targets.replicated.moves import KINDS, Moves
-from targets.replicated.owners import as_told, with_moved
 from targets.replicated.promises import OF_CLUSTER
-from targets.replicated.repair import SlotRepairs
 from targets.replicated.vanilla import Vanilla
 
-ASK_EVERY_NS = 200_000_000
-READY_S = 30.0
 FAILOVER_S = 15.0
-JOIN_S = 5.0
-MEET_S = 0.3  # until a node is asked again whom it has met
 OWN: Mapping[str, str] = {
     "shards": "number of shards; nodes are assigned to them round-robin [3]",
     "moves": "slot migration method: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis "
@@ -85,19 +78,23 @@ class Cluster(Vanilla):
             )
         self._count = int(shards) if starts else 1
         super().__init__(env, replace(options, options=given))
-        self._ids: dict[str, str] = {}  # nodes by their ids in the cluster
-        self._former: dict[str, None] = {}  # ids of nodes that have left
-        self._homes: dict[str, str] = {}  # by node that has left: the shard that it was in first
-        self._told: dict[str, Member] = {}  # what each node said of itself last
-        self._named = self._count  # how many shards there have been
         self._questions: dict[str, Questions] = {}  # of clients, by host
-        self._queries = ControlPath(env, self.options.credentials, keep=True)
-        self._asked = Refreshed(env, self._ask_members, ASK_EVERY_NS)
+        self._view = ClusterView(env, self.options.credentials, self._known)
+        self._members = Membership(env, self.control, self._known, self._view, self._gossip_address)
         self._moves = Moves(
-            self.control, self._primary_of, self._announced, self.options.credentials, kind
+            self.control,
+            self._view.primary_of_shard,
+            self._announced,
+            self.options.credentials,
+            kind,
         )
         self._repairs = SlotRepairs(
-            env, self.control, self._moves, self._ask_views, lambda: self._now, self._told
+            env,
+            self.control,
+            self._moves,
+            self._view.members_by_node,
+            lambda: self._known.current,
+            self._view.reports,
         )
         self._watching: asyncio.Task[None] | None = None
         if not starts:
@@ -176,9 +173,9 @@ class Cluster(Vanilla):
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
             for node in self.env.nodes:
-                await self.control.wait(node, self.control.answers, "is not ready", READY_S)
-            await self._make()
-        await self.settle(READY_S)
+                await self.control.wait(node, self.control.answers, "is not ready", READY_TIMEOUT_S)
+            await self._members.create()
+        await self.settle(READY_TIMEOUT_S)
         if self.starter is not None:
             self._watching = asyncio.get_running_loop().create_task(self._repairs.watch())
         info = fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
@@ -196,96 +193,24 @@ class Cluster(Vanilla):
         ):
             node = self._node_at((member.address[0] or own, member.address[1]))
             if node is not None:
-                self._ids[member.id] = node
+                self._view.ids[member.id] = node
                 shards.setdefault(member.primary, []).append(node)
-        self._now = Topology(
+        self._known.current = Topology(
             tuple(
                 Shard(name=f"s{i}", slots=(), nodes=tuple(nodes), primary=nodes[0])
                 for i, nodes in enumerate(shards.values(), 1)
             )
         )
 
-    async def _make(self) -> None:
-        """Make a cluster of the nodes."""
-        ask, first = self.control.ask, self.env.nodes[0]
-        for epoch, node in enumerate(self.env.nodes, 1):
-            self._ids[str(await ask(node, "CLUSTER", "MYID"))] = node
-            await ask(node, "CLUSTER", "SET-CONFIG-EPOCH", epoch)
-        for shard in self._now.shards:
-            slots = [slot for low, high in shard.slots for slot in range(low, high + 1)]
-            await ask(shard.nodes[0], "CLUSTER", "ADDSLOTS", *slots)
-        await self.control.wait(
-            first, self._has_met_all, "has not discovered all other cluster nodes", READY_S
-        )
-        ids = {node: id for id, node in self._ids.items()}
-        for shard in self._now.shards:
-            for node in shard.nodes[1:]:
-                await self._replicate(node, ids[shard.nodes[0]])
-
-    async def _has_met_all(self, first: str) -> bool:
-        """Return whether a node knows all others; have it meet those that it does not know. One
-        that does not answer within the node timeout is forgotten, and must be met again."""
-        said = str(await self.control.ask(first, "CLUSTER", "NODES"))
-        known = {member.id for member in members(said) if "handshake" not in member.flags}
-        missing = [node for id, node in self._ids.items() if id not in known]
-        for node in missing:
-            await self._meet(first, node)
-        if missing:
-            await asyncio.sleep(MEET_S)
-        return not missing
-
-    async def _replicate(self, node: str, primary_id: str) -> None:
-        """Make a node a replica, as soon as it has heard of its primary."""
-        follows = partial(self._follows, primary_id)
-        await self.control.wait(node, follows, "has not discovered its primary", READY_S)
-
-    async def _follows(self, primary_id: str, node: str) -> bool:
-        try:
-            await self.control.ask(node, "CLUSTER", "REPLICATE", primary_id)
-        except EnvironmentFailed:
-            return False
-        return True
-
     async def restart(self, node: str) -> None:
         assert self.starter is not None
         await self.starter.start(self.spec(node))
         await self.control.wait(node, self.control.answers, "is not ready", 10.0)
 
+    # --- membership
+
     async def leave(self, node: str) -> None:
-        """Raises `EnvironmentFailed` if the node has become a primary meanwhile: its slots would
-        belong to nobody."""
-        shard = self._now.of_node(node)
-        for other in () if shard is None else self._now.primaries:
-            if other != node and await self.control.answers(other):
-                said = str(await self.control.ask(other, "CLUSTER", "NODES"))
-                if any(m.slots and self._ids.get(m.id) == node for m in members(said)):
-                    raise EnvironmentFailed(
-                        f"cannot remove {node} from the cluster: it has become a primary and owns "
-                        "slots"
-                    )
-        if shard is not None:
-            self._homes.setdefault(node, shard.name)
-            left = (replace(s, nodes=[n for n in s.nodes if n != node]) for s in self._now.shards)
-            self._now = Topology(tuple(each for each in left if each.nodes))
-        for id in [id for id, known in self._ids.items() if known == node]:
-            del self._ids[id]
-            self._former[id] = None
-        self._told.pop(node, None)
-        self._asked.outdate()
-        await self._forget_former()
-
-    async def _forget_former(self) -> None:
-        """Have all nodes that answer forget those that have left."""
-
-        async def forget(node: str) -> None:
-            with contextlib.suppress(EnvironmentFailed):
-                said = str(await self.control.ask(node, "CLUSTER", "NODES"))
-                for member in members(said):
-                    if member.id in self._former:
-                        await self.control.ask(node, "CLUSTER", "FORGET", member.id)
-
-        if self._former:
-            await asyncio.gather(*map(forget, self._ids.values()))
+        await self._members.leave(node)
 
     async def join(self, node: str, shard: str | None) -> str:
         """Start a node without its data, and have it meet the others."""
@@ -293,97 +218,53 @@ class Cluster(Vanilla):
         if await self.env.state(node) == "dead":  # else an earlier attempt has started it
             await self.env.wipe(node)
             await self.restart(node)
-        if shard is None:
-            # A slot that it imports before it has heard who owns it has no owner there for good.
-            ready = self._finds_it_whole
-        else:
-            primary = self._primary_of(shard)
-            ready = partial(self._follows, str(await self.control.ask(primary, "CLUSTER", "MYID")))
+        return await self._members.join(node, shard)
 
-        async def has_joined(node: str) -> bool:
-            if await ready(node):
-                return True
-            await self._introduce(node)
-            return False
+    async def move_replica(self, node: str, shard: str) -> None:
+        await self._members.move_replica(node, shard)
 
-        await self.control.wait(node, has_joined, "has not joined the cluster", JOIN_S)
-        self._ids[str(await self.control.ask(node, "CLUSTER", "MYID"))] = node
-        shards = list(self._now.shards)
-        if shard is None:
-            self._named += 1
-            shard = f"s{self._named}"
-            shards.append(Shard(name=shard, slots=(), nodes=(node,), primary=node))
-        else:
-            shards = [replace(s, nodes=(*s.nodes, node)) if s.name == shard else s for s in shards]
-        self._now = Topology(tuple(shards))
-        self._told.pop(node, None)  # what it said before it left
-        self._asked.outdate()
-        return shard
+    def _gossip_address(self, node: str) -> tuple[str, int, int]:
+        _, (host, bus) = self._announcing.bus_address(node)
+        return host, self._announced(node)[1], bus
 
-    async def _introduce(self, node: str) -> None:
-        """Have all primaries meet a node: some may be cut off."""
-        for primary in self._now.primaries:
-            with contextlib.suppress(EnvironmentFailed):
-                await self._meet(primary, node)
-        await asyncio.sleep(MEET_S)
-
-    async def _meet(self, one: str, other: str) -> None:
-        _, (host, bus) = self._announcing.bus_address(other)
-        await self.control.ask(one, "CLUSTER", "MEET", host, self._announced(other)[1], bus)
+    # --- recovery
 
     async def settle(self, timeout_s: float) -> None:
         """Wait until every node finds the cluster whole, and replicas follow their primaries."""
-        await self._forget_former()
-        for node, home in self._homes.items():
-            if self._now.of_node(node) is None:  # it could not come back while there were faults
+        await self._members.forget_removed()
+        for node, home in self._members.former_shards.items():
+            if (
+                self._known.current.of_node(node) is None
+            ):  # it could not come back while there were faults
                 await self.join(node, home)
         for node in self.env.nodes:
             await self.control.wait(
                 node,
-                self._finds_it_whole,
+                self._members.sees_whole_cluster,
                 "still reports that the cluster is down or incomplete",
                 timeout_s,
             )
-        if self.starter is not None:
-            await self._attach_the_empty()
+        if self._attached is None:
+            await self._members.demote_empty_primaries()
             await super().settle(timeout_s)
             return
-        await self._asked.now()
-        for shard in self._now.shards:
+        await self._view.polling.now()
+        for shard in self._known.current.shards:
             for node in shard.replicas:
                 await self.control.wait(
-                    node, self._in_step, "has not caught up with its primary", timeout_s
+                    node,
+                    self._attached.has_caught_up,
+                    "has not caught up with its primary",
+                    timeout_s,
                 )
 
-    async def _attach_the_empty(self) -> None:
-        """Make the replicas of their shards of nodes that came back as primaries without slots: the
-        setting by which nodes stay with their shard keeps them from following by themselves. All
-        slots have an owner by now, so what such a node holds is nobody's."""
-        await self._asked.now()
-        for shard in self._now.shards:
-            primary = self._told.get(shard.primary or "")
-            for node in shard.replicas:
-                its = self._told.get(node)
-                if primary is None or its is None or its.slots or its.id != its.primary:
-                    continue
-                await self.control.ask(node, "FLUSHALL")
-                await self._replicate(node, primary.id)
-
-    async def _finds_it_whole(self, node: str) -> bool:
-        try:
-            info = fields(await self.control.ask(node, "CLUSTER", "INFO"))
-        except EnvironmentFailed:
-            return False
-        known = int(info.get("cluster_known_nodes", 0))
-        return info.get("cluster_state") == "ok" and known >= len(self.env.nodes)
-
-    async def _linked(self, node: str) -> bool:
-        await self._asked.now()
-        return await super()._linked(node)
+    async def _has_expected_role(self, node: str) -> bool:
+        await self._view.polling.now()
+        return await super()._has_expected_role(node)
 
     async def roles(self) -> list[NodeRole]:
         told = await super().roles()
-        asked = await asyncio.gather(*(self._member(each.node) for each in told))
+        asked = await asyncio.gather(*(self._view.report_of(each.node) for each in told))
         return [
             each if member is None else structs.replace(each, epoch=member.epoch)
             for each, member in zip(told, asked, strict=True)
@@ -394,8 +275,8 @@ class Cluster(Vanilla):
         later."""
         found: dict[str, None] = {}
         for node in self.env.nodes if self.starter is None else ():
-            for member in await self._view(node):
-                if member.id not in self._ids and not AWAY & set(member.flags):
+            for member in await self._view.members_seen_by(node):
+                if member.id not in self._view.ids and not AWAY & set(member.flags):
                     found.setdefault(
                         f"node {shown(member.address)} joined the cluster after the run started, "
                         "and was not checked"
@@ -408,56 +289,26 @@ class Cluster(Vanilla):
             with contextlib.suppress(asyncio.CancelledError):  # any other error is a bug
                 await self._watching
         await self._moves.close()
-        await self._asked.close()
-        await self._queries.close()
+        await self._view.close()
         await super().close()
 
     # --- the topology, as the nodes say
 
     def topology(self) -> Topology:
-        self._asked.refresh()
-        return self._now
-
-    async def _view(self, node: str) -> list[Member]:
-        """Return what a node says of all; nothing if it does not answer."""
-        try:
-            said = await self._queries.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
-        except EnvironmentFailed:
-            return []
-        return list(members(str(said)))
-
-    async def _member(self, node: str) -> Member | None:
-        """Return what a node says of itself; None if it does not answer."""
-        return next((m for m in await self._view(node) if "myself" in m.flags), None)
-
-    async def _ask_views(self) -> dict[str, list[Member]]:
-        nodes = [node for shard in self._now.shards for node in shard.nodes]
-        views = await asyncio.gather(*map(self._view, nodes))
-        return dict(zip(nodes, views, strict=True))
+        return self._view.topology()
 
     @property
     def repairs(self) -> Sequence[SlotsRepaired]:
         return self._repairs.repairs
-
-    async def _ask_members(self) -> Callable[[], None]:
-        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
-        asked = await asyncio.gather(*map(self._member, nodes))
-        members = dict(zip(nodes, asked, strict=True))
-
-        def keep() -> None:
-            self._told |= {node: m for node, m in members.items() if m is not None}
-            self._now = as_told(self._now, self._told)
-
-        return keep
 
     def guide(self, client_host: str) -> ClusterGuide:
         def open_to(node: str) -> RedisConnection:
             return self.open_to(node, client_host)
 
         asked = self._questions.setdefault(client_host, Questions())
-        return ClusterGuide(self.env.nodes, open_to, self._ids, self._node_at, asked)
+        return ClusterGuide(self.env.nodes, open_to, self._view.ids, self._node_at, asked)
 
-    def _kind_of_connection(self, *, readonly: bool) -> dict[str, bool]:
+    def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"readonly": readonly}
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
@@ -495,42 +346,25 @@ class Cluster(Vanilla):
                     f"{node} did not become the primary within {FAILOVER_S:.0f} s"
                 )
             await asyncio.sleep(POLL_S)
-            await self._asked.now()
+            await self._view.polling.now()
         return {"old": old, "new": node, "how": " ".join(("CLUSTER FAILOVER", *how))}
 
     async def repoint(self, nodes: Collection[str]) -> list[str]:
         """Do nothing: the nodes hear of it from each other."""
         return []
 
-    async def move_replica(self, node: str, shard: str) -> None:
-        primary = self._primary_of(shard)
-        its = next(id for id, known in self._ids.items() if known == primary)
-        await self.control.ask(node, "CLUSTER", "REPLICATE", its)
-        # If it is made primary there before it is asked, its old shard would seem to get the slots.
-        self._now = with_moved(self._now, {node: shard})
-        self._told.pop(node, None)
-        self._asked.outdate()
-        await self._asked.now()
-
     async def move_slots(self, first: int, last: int, shard: str) -> None:
         if self.starter is None:
             raise EnvironmentFailed(
                 "the harness migrates slots only in clusters that it has started"
             )
-        owner = next((s.name for s in self._now.shards if s.serves(first)), shard)
+        owner = next((s.name for s in self._known.current.shards if s.serves(first)), shard)
         if owner == shard:
             raise EnvironmentFailed(f"slot {first} already belongs to shard {shard}")
         await self._moves.begin(first, last, owner, shard)
 
-    def _primary_of(self, shard: str) -> str:
-        """Return the primary of a shard now. Raises `EnvironmentFailed` if it is not known."""
-        found = self.topology().shard_named(shard)
-        if found is None or found.primary is None:
-            raise EnvironmentFailed(f"the primary of shard {shard} is unknown")
-        return found.primary
-
     async def moves_under_way(self) -> list[str]:
-        return await self._moves.under_way(self._now.primaries)
+        return await self._moves.under_way(self._known.current.primaries)
 
     def unfinished_moves(self) -> list[str]:
         return self._moves.unfinished()
@@ -539,7 +373,7 @@ class Cluster(Vanilla):
         said = await self.control.ask(node, "CLUSTER", "SLOTS")
         found: list[tuple[int, int, str]] = []
         for first, last, primary, *_ in sorted(said):
-            shard = self._now.of_node(self._ids.get(str(primary[2]), ""))
+            shard = self._known.current.of_node(self._view.ids.get(str(primary[2]), ""))
             name = "?" if shard is None else shard.name
             if found and found[-1][2] == name and found[-1][1] == int(first) - 1:
                 found[-1] = (found[-1][0], int(last), name)

@@ -17,8 +17,8 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.topology import SLOTS, Topology
 from targets.control import ControlPath
+from targets.replicated.cluster.moves import Moves
 from targets.replicated.discovery import Member
-from targets.replicated.moves import Moves
 
 LOOK_S = 0.5
 PATIENCE_NS = 5 * 10**9  # for which a cluster may itself find an owner

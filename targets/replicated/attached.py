@@ -1,0 +1,234 @@
+"""Servers that were already running when the harness attached to them (`--nodes host:port`).
+
+The harness did not choose their roles and is not their only operator, so it finds the primaries by
+polling the nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from harness.environments.protocol import Environment
+from harness.errors import EnvironmentFailed, Unreachable, UsageError
+from harness.inputs.addresses import shown
+from harness.inputs.credentials import Credentials
+from harness.redis.client import mismatch
+from harness.topology import Shard, Topology
+from targets.control import POLL_S, ControlPath, Refreshed, fields
+from targets.replicated.discovery import mode_of
+from targets.replicated.lineage import Claim, Lineage
+from targets.replicated.listed import unlooked
+from targets.replicated.replication_state import KnownTopology, replication_info
+
+POLL_INTERVAL_NS = 10**9
+REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5
+
+
+class AttachedServers:
+    """Tracks the roles of servers that the harness did not start.
+
+    Attributes:
+        claims: For each shard, the nodes that claim to be its primary.
+        first_primaries: The primary of each shard at the start of the run.
+    """
+
+    def __init__(
+        self,
+        env: Environment,
+        control: ControlPath,
+        credentials: Credentials,
+        known: KnownTopology,
+        topology: Callable[[], Topology],
+    ) -> None:
+        """`topology`: returns `known.current`, and starts a refresh if that is old."""
+        self.claims = Refreshed(env, self._query_claims, POLL_INTERVAL_NS)
+        self.first_primaries: dict[str, str] = {}
+        self._env = env
+        self._control = control
+        self._credentials = credentials
+        self._known = known
+        self._topology = topology
+        self._lineages: dict[str, Lineage] = defaultdict(Lineage)  # by shard
+        self._reached: dict[str, None] = {}  # nodes that have replied at least once
+        self._problems: dict[str, None] = {}
+
+    async def identify(self, note_version: Callable[[Mapping[str, str]], None]) -> None:
+        """Identify the servers, and find the primaries among them. `note_version` receives each
+        reply to INFO SERVER. Raises `UsageError` or `Unreachable`."""
+        servers: dict[str, str] = {}  # node by run id
+        error: EnvironmentFailed | None = None
+        for node in self._env.nodes:
+            try:
+                info = fields(await self._control.ask(node, "INFO", "server"))
+            except EnvironmentFailed as e:
+                error = e
+                continue
+            self._reached.setdefault(node)
+            _reject_other_modes(node, mode_of(info))
+            note_version(info)
+            run_id = info.get("run_id", "")
+            if run_id and run_id in servers:
+                raise UsageError(
+                    f"--nodes: {servers[run_id]} and {node} are the same server (run id {run_id}); "
+                    "list each server only once"
+                )
+            servers[run_id] = node
+        if not self._reached:
+            address, given = self._env.control_address(self._env.nodes[0]), self._credentials
+            if cause := await asyncio.to_thread(mismatch, address, given):
+                raise Unreachable(f"--nodes: {cause}")
+            raise Unreachable(f"--nodes: {error}")
+        self._note_split_brain(await self.claims.now(), "at the start of the run")
+        self.first_primaries = {
+            s.name: s.primary for s in self._known.current.shards if s.primary is not None
+        }
+        if not self._known.current.primaries:
+            asked = await asyncio.gather(
+                *(replication_info(self._control, n) for n in self._env.nodes)
+            )
+            followed = dict.fromkeys(
+                shown((info["master_host"], int(info["master_port"])))
+                for info in asked
+                if "master_host" in info
+            )
+            them = (
+                f"; they replicate from {', '.join(followed)}, so add that to --nodes"
+                if followed
+                else ""
+            )
+            raise UsageError(f"--nodes: none of these servers is a primary{them}")
+
+    async def wait_for_primaries(self, timeout_s: float) -> None:
+        """Wait until each shard has a node that claims to be its primary."""
+        deadline = self._env.now() + int(timeout_s * 1e9)
+        while True:
+            await self.claims.now()
+            if all(shard.primary is not None for shard in self._known.current.shards):
+                return
+            if self._env.now() > deadline:
+                raise EnvironmentFailed(
+                    f"no node reports that it is the primary after {timeout_s:.0f} s"
+                )
+            await asyncio.sleep(POLL_S)
+
+    async def wait_for_replica(self, node: str, timeout_s: float) -> None:
+        """Wait until a replica has caught up with its primary."""
+        try:
+            await self._control.wait(
+                node, self.has_caught_up, "has not caught up with its primary", timeout_s
+            )
+        except EnvironmentFailed as e:
+            for claims in await self.claims.now():
+                if len(claims) > 1:
+                    both = " and ".join(claim.node for claim in claims)
+                    raise EnvironmentFailed(
+                        f"{both} each claim to be the primary (split brain), and {e}"
+                    ) from e
+            raise
+
+    async def has_caught_up(self, node: str) -> bool:
+        """Return whether a replica has caught up; also true for a server that is no replica.
+
+        The link status is not enough. After a partition, TCP may back off for many seconds, and
+        meanwhile the replica still reports a link to the primary's previous replication history.
+        """
+        shard = self._topology().of_node(node)
+        # Query the primary each time too: after a restart, it starts a new replication history
+        # when its first replica reconnects.
+        primary = shard.primary if shard is not None else None
+        now = await replication_info(self._control, primary) if primary is not None else {}
+        own = await replication_info(self._control, node)
+        if own.get("role") == "master" or now.get("role") == "slave":
+            return True
+        return (
+            own.get("master_link_status") == "up"
+            and own.get("master_replid", "") == now.get("master_replid")
+            and int(own.get("slave_repl_offset", 0)) >= int(now.get("master_repl_offset", 0))
+        )
+
+    async def repl_timeout_s(self, node: str) -> float:
+        """Return how long a replica waits for a silent primary before it reconnects."""
+        try:
+            _, seconds = await self._control.ask(node, "CONFIG", "GET", "repl-timeout")
+        except (EnvironmentFailed, ValueError):
+            return 60.0
+        return float(seconds)
+
+    def record_promotion(self, shard: Shard, node: str) -> None:
+        """Record that the harness has promoted a node, and discard the queries in flight."""
+        self._lineages[shard.name].promoted(node)
+        self.claims.outdate()
+
+    async def problems(self) -> list[str]:
+        """Return the reasons why the run cannot be valid: split brain, a node that never replied,
+        or a replica that is not among the nodes."""
+        await self._note_unchecked_replicas()
+        self._note_split_brain(await self.claims.now(), "at the end of the run")
+        for node in self._env.nodes:
+            if node not in self._reached:
+                self._problems.setdefault(f"the harness could never connect to {node}")
+        return list(self._problems)
+
+    async def _note_unchecked_replicas(self) -> None:
+        """Note the replicas that a server lists but that are not nodes. Poll a few times, because a
+        primary lists a new replica before the replica reports the link."""
+        for _ in range(REPLICA_LIST_POLLS):
+            info = {node: await replication_info(self._control, node) for node in self._env.nodes}
+            left = unlooked(info, {node: self._env.control_address(node) for node in info})
+            if not left:
+                return
+            await asyncio.sleep(REPLICA_LIST_POLL_S)
+        for address, node in left.items():
+            what = (
+                f"{shown(address)}, a replica of {node}, was not checked; add an address for it "
+                "to --nodes that is reachable from this machine"
+            )
+            self._problems.setdefault(what)
+
+    def _note_split_brain(self, claims: Sequence[Sequence[Claim]], when: str) -> None:
+        """Note shards in which several nodes claim to be the primary."""
+        for of_shard in claims:
+            if len(of_shard) > 1:
+                both = " and ".join(claim.node for claim in of_shard)
+                self._problems.setdefault(
+                    f"{both} each claimed to be the primary {when} (split brain)"
+                )
+
+    async def _query_claims(self) -> Callable[[], Sequence[Sequence[Claim]]]:
+        """Query which nodes claim to be primaries; see `Refreshed`."""
+        asked = await asyncio.gather(*map(self._claim, self._env.nodes))
+        return partial(self._follow, {each.node: each for each in asked if each is not None})
+
+    def _follow(self, claims: Mapping[str, Claim]) -> Sequence[Sequence[Claim]]:
+        """Follow the newest primary of each shard; return the claims by shard."""
+        by_shard = []
+        for shard in self._known.current.shards:
+            of_shard = [claims[node] for node in shard.nodes if node in claims]
+            self._known.set_primary(shard, self._lineages[shard.name].newest(of_shard))
+            by_shard.append(of_shard)
+        return by_shard
+
+    async def _claim(self, node: str) -> Claim | None:
+        """Return a node's claim to be a primary; None if it does not answer or is a replica."""
+        info = await replication_info(self._control, node)
+        if info:
+            self._reached.setdefault(node)
+        if info.get("role") != "master":
+            return None
+        offset = info.get("master_repl_offset", "0")
+        return Claim(
+            node,
+            info.get("master_replid", ""),
+            info.get("master_replid2", ""),
+            int(offset) if offset.isdecimal() else 0,
+        )
+
+
+def _reject_other_modes(node: str, mode: str) -> None:
+    """Raise `UsageError` for servers that need another target."""
+    if mode in ("cluster", "sentinel"):
+        what = "a cluster node" if mode == "cluster" else "a Sentinel"
+        raise UsageError(f"--nodes: {node} is {what}; use --target {mode}")

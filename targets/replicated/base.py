@@ -1,0 +1,232 @@
+"""The life cycle of primaries with asynchronous replicas.
+
+A subclass says how to start a node (`spec`). Everything else uses only INFO and ROLE.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+
+from harness.db import Disturbance, NodeRole, TargetOptions
+from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
+from harness.errors import EnvironmentFailed, UsageError
+from harness.redis.client import RedisConnection
+from harness.topology import Shard, Topology
+from targets.control import ControlPath, fields
+from targets.replicated.attached import AttachedServers
+from targets.replicated.replication_state import KnownTopology, lag_bytes, replication_info
+
+START_TIMEOUT_S = 20.0
+
+
+class ReplicatedDatabase:
+    """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
+
+    name: str
+    version = "unknown"
+    promises: frozenset[str] = frozenset()
+    depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
+    alarms: Sequence[str] = ()
+    damage: Sequence[str] = ()
+    clock_error_ms = 10
+    hands_over = False
+    relinks_ms = 0
+    lag_unit = "bytes"
+    chained = False  # whether each replica but the first follows the one before it
+    elects = False  # whether servers replace a primary by themselves
+
+    def __init__(self, env: Environment, options: TargetOptions) -> None:
+        self.env = env
+        self.options = options
+        self.starter = env if isinstance(env, CanStart) else None  # None: the servers already run
+        self.control = ControlPath(env, options.credentials)
+        self._known = KnownTopology(Topology(self.shards()))
+        self._attached: AttachedServers | None = None
+        if self.starter is None:
+            self._attached = AttachedServers(
+                env, self.control, options.credentials, self._known, self.topology
+            )
+        self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
+
+    def spec(self, node: str) -> ProcessSpec:
+        """Return how to start a node now: as its shard's primary, or as a replica of that."""
+        raise NotImplementedError
+
+    def shards(self) -> Sequence[Shard]:
+        """Return the shards, without primaries; the first node of each begins as the primary."""
+        return (Shard(nodes=self.env.nodes, primary=None),)
+
+    def primary_of(self, node: str) -> str | None:
+        """Return the primary of a node's shard."""
+        shard = self._known.current.of_node(node)
+        return None if shard is None else shard.primary
+
+    def followed_by(self, node: str) -> str | None:
+        """Return the node that a replica follows: the primary, or another replica."""
+        shard = self._known.current.of_node(node)
+        if shard is None or shard.primary is None or not self.chained or node == shard.primary:
+            return None if shard is None else shard.primary
+        before = shard.replicas[: shard.replicas.index(node)]
+        return before[-1] if before else shard.primary
+
+    # --- starting and restarting
+
+    async def start(self) -> None:
+        if self._attached is not None:
+            await self._attached.identify(self._note_version)
+            return
+        assert self.starter is not None
+        for shard in self._known.current.shards:
+            self._known.set_primary(shard, shard.nodes[0])
+        for node in self.env.nodes:
+            await self.starter.start(self.spec(node))
+        try:
+            await self.joined(self.env.nodes)
+            await self.settle(START_TIMEOUT_S)
+            info = fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
+            self._note_version(info)
+        except EnvironmentFailed as e:
+            for node in self.env.nodes:
+                if await self.env.state(node) == "dead":
+                    raise UsageError(f"{self.version} did not start: {e}") from e
+            raise
+
+    async def restart(self, node: str) -> None:
+        if self.starter is not None:
+            await self.starter.start(self.spec(node))
+        else:
+            assert isinstance(self.env, CanRevive), "what can be killed can be started again"
+            await self.env.revive(node)
+        await self.control.wait(node, self.control.answers, "is not ready", 10.0)
+        if self.starter is not None:
+            await self.joined([node])
+
+    async def joined(self, nodes: Sequence[str]) -> None:
+        """Make newly started nodes follow their primary, if their command line does not."""
+
+    async def settle(self, timeout_s: float) -> None:
+        """Wait until every node has its expected role, and replication is running."""
+        wait, attached = self.control.wait, self._attached
+        for node in self.env.nodes:
+            await wait(
+                node,
+                self._has_expected_role,
+                "is not running in its expected replication role",
+                timeout_s,
+            )
+        if attached is not None:
+            await attached.wait_for_primaries(timeout_s)
+        for shard in self._known.current.shards:
+            if attached is not None:
+                for node in shard.replicas:
+                    reconnect_s = await attached.repl_timeout_s(node) + 10
+                    self.relinks_ms = max(self.relinks_ms, round(reconnect_s * 1000))
+                    await attached.wait_for_replica(node, max(timeout_s, reconnect_s))
+            if shard.primary is not None and len(shard.nodes) > 1:
+                await wait(
+                    shard.primary,
+                    self._has_replica_acks,
+                    "is still waiting for acknowledgements from its replicas",
+                    timeout_s,
+                )
+
+    async def _has_expected_role(self, node: str) -> bool:
+        role = await self.control.role(node)
+        if role is None:
+            return False
+        if self.starter is None:
+            return True
+        if node == self.primary_of(node):
+            return bool(role[0] == "master")
+        return bool(role[0] == "slave" and role[3] == "connected")
+
+    async def _has_replica_acks(self, primary: str) -> bool:
+        """Return whether every replica has acknowledged an offset: after a diskless synchronization
+        a "connected" replica does not get the stream before its first acknowledgement."""
+        role = await self.control.role(primary)
+        shard = self._known.current.of_node(primary)
+        if role is None or role[0] != "master" or shard is None:
+            return False
+        acknowledged = [int(offset) for _, _, offset in role[2]]
+        # Servers that are not ours may be replicas of replicas.
+        least = 0
+        if self.starter is not None:
+            least = 1 if self.chained else len(shard.nodes) - 1
+        return len(acknowledged) >= least and all(acknowledged)
+
+    def _note_version(self, info: Mapping[str, str]) -> None:
+        """Take the version from the reply to INFO, if it was not known before."""
+        for name in ("valkey_version", "redis_version"):
+            if name in info and self.version == "unknown":
+                self.version = f"{name.removesuffix('_version').capitalize()} {info[name]}"
+
+    async def close(self) -> None:
+        if self._attached is not None:
+            await self._attached.claims.close()
+        await self.control.close()
+
+    # --- observing the nodes
+
+    def topology(self) -> Topology:
+        if self._attached is not None:
+            self._attached.claims.refresh()
+        return self._known.current
+
+    async def roles(self) -> list[NodeRole]:
+        nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
+        replies = await asyncio.gather(*(replication_info(self.control, node) for node in nodes))
+        self._replication = dict(zip(nodes, replies, strict=True))
+        names = {"master": "primary", "slave": "replica"}
+        return [
+            NodeRole(
+                since=0,
+                node=node,
+                role=names.get(info.get("role", "")),
+                history=info.get("master_replid", "")[:8],
+            )
+            for node, info in zip(nodes, replies, strict=True)
+        ]
+
+    async def lag(self) -> dict[str, int]:
+        found = {}
+        for shard in self.topology().shards:
+            primary = self._replication.get(shard.primary or "", {})
+            for node in shard.nodes:
+                count = lag_bytes(primary, self._replication.get(node, {}))
+                if count is not None:
+                    found[node] = count
+        return found
+
+    async def doubts(self) -> list[str]:
+        """Return the reasons why the run cannot be valid."""
+        return [] if self._attached is None else await self._attached.problems()
+
+    # --- clients and links
+
+    def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
+        return RedisConnection(
+            self.env.address(node, seen_from=client_host),
+            self.options.credentials,
+            self.options.timeout_s,
+            certified_as=self.env.control_address(node)[0],
+            **self._connection_options(readonly=readonly),
+        )
+
+    def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
+        """Return more arguments of a client's connection."""
+        return {}
+
+    def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
+        return True  # it may lose writes by design
+
+    def links(self, topology: Topology) -> set[tuple[str, str]]:
+        used: set[tuple[str, str]] = set()
+        for shard in topology.shards:
+            if shard.primary is not None:
+                for other in (*shard.replicas, *self.env.client_hosts):
+                    used |= {(shard.primary, other), (other, shard.primary)}
+        if self.chained:
+            streams = {(self.followed_by(node) or node, node) for node in self.env.nodes}
+            used |= streams | {(b, a) for a, b in streams}
+        return used

@@ -1,0 +1,153 @@
+"""The topology of a cluster, derived from the nodes' replies to CLUSTER NODES.
+
+Each node is believed only about itself, because a partitioned node has stale information about the
+others. If several nodes claim a slot, the claim with the newest epoch wins.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from harness.environments.protocol import Environment
+from harness.errors import EnvironmentFailed
+from harness.inputs.credentials import Credentials
+from harness.topology import SLOTS, Topology
+from targets.control import ControlPath, Refreshed
+from targets.replicated.discovery import Member, members
+from targets.replicated.replication_state import KnownTopology
+
+POLL_INTERVAL_NS = 200_000_000
+
+
+class ClusterView:
+    """Polls the nodes of a cluster, and keeps the known topology up to date.
+
+    Attributes:
+        ids: The name of each node, by its cluster id.
+        reports: What each node last reported about itself.
+        polling: Refreshes `reports` and the topology.
+    """
+
+    def __init__(self, env: Environment, credentials: Credentials, known: KnownTopology) -> None:
+        self.ids: dict[str, str] = {}
+        self.reports: dict[str, Member] = {}
+        self.polling = Refreshed(env, self._query_reports, POLL_INTERVAL_NS)
+        self._env = env
+        self._known = known
+        self._control = ControlPath(env, credentials, keep=True)
+
+    def topology(self) -> Topology:
+        """Return the known topology, and start a refresh if it is old."""
+        self.polling.refresh()
+        return self._known.current
+
+    def primary_of_shard(self, shard: str) -> str:
+        """Raises `EnvironmentFailed` if the primary is unknown."""
+        found = self.topology().shard_named(shard)
+        if found is None or found.primary is None:
+            raise EnvironmentFailed(f"the primary of shard {shard} is unknown")
+        return found.primary
+
+    def invalidate(self, node: str) -> None:
+        """Discard a node's last report and the queries in flight, after a change of its shard."""
+        self.reports.pop(node, None)
+        self.polling.outdate()
+
+    async def members_seen_by(self, node: str) -> list[Member]:
+        """Return a node's CLUSTER NODES; no members if it does not reply."""
+        try:
+            reply = await self._control.ask(node, "CLUSTER", "NODES", timeout_s=0.5)
+        except EnvironmentFailed:
+            return []
+        return list(members(str(reply)))
+
+    async def members_by_node(self) -> dict[str, list[Member]]:
+        nodes = [node for shard in self._known.current.shards for node in shard.nodes]
+        views = await asyncio.gather(*map(self.members_seen_by, nodes))
+        return dict(zip(nodes, views, strict=True))
+
+    async def report_of(self, node: str) -> Member | None:
+        """Return what a node reports about itself, or None if it does not reply."""
+        return next((m for m in await self.members_seen_by(node) if "myself" in m.flags), None)
+
+    async def _query_reports(self) -> Callable[[], None]:
+        nodes = tuple(self._env.nodes)  # nodes may join or leave during the query
+        replies = await asyncio.gather(*map(self.report_of, nodes))
+
+        def apply() -> None:
+            self.reports |= {n: m for n, m in zip(nodes, replies, strict=True) if m is not None}
+            self._known.current = as_told(self._known.current, self.reports)
+
+        return apply
+
+    async def close(self) -> None:
+        await self.polling.close()
+        await self._control.close()
+
+
+def as_told(before: Topology, members: Mapping[str, Member]) -> Topology:
+    """Return the topology after what nodes said last of themselves, by node. A replica is in the
+    shard of the primary that it follows: Redis moves replicas to primaries that have none. Of those
+    that claim to be the primary of a shard it is the one of the newest epoch, with or without
+    slots; the newest claim to a slot holds, too. A slot that nobody claims stays with its last
+    owner, while that has nodes."""
+    before = _followed(before, members)
+    owners: list[str | None] = [None] * SLOTS
+    for shard in before.shards:
+        for first, last in shard.slots:
+            owners[first : last + 1] = [shard.name] * (last + 1 - first)
+    claims = [
+        (member.epoch, node) for node, member in members.items() if member.id == member.primary
+    ]
+    primaries: dict[str, str | None] = {s.name: s.primary for s in before.shards}
+    for _, node in sorted(claims):
+        its = before.of_node(node)
+        if its is None:
+            continue
+        primaries[its.name] = node
+        for first, last in members[node].slots:
+            owners[first : last + 1] = [its.name] * (last + 1 - first)
+    ranges = _ranges(owners)
+    now = tuple(
+        replace(s, primary=primaries[s.name], slots=ranges.get(s.name, ())) for s in before.shards
+    )
+    return before if now == before.shards else Topology(now)
+
+
+def _followed(before: Topology, members: Mapping[str, Member]) -> Topology:
+    """Return the topology with each replica in the shard of its primary."""
+    by_id = {member.id: node for node, member in members.items()}
+    homes = {node: shard.name for shard in before.shards for node in shard.nodes}
+    moved: dict[str, str] = {}  # where to, by node
+    for node, home in homes.items():
+        follows = by_id.get(members[node].primary) if node in members else None
+        if follows is not None and homes.get(follows, home) != home:
+            moved[node] = homes[follows]
+    return with_moved(before, moved) if moved else before
+
+
+def with_moved(before: Topology, moved: Mapping[str, str]) -> Topology:
+    """Return the topology with some nodes in other shards. `moved`: the shard, by node."""
+    shards = []
+    for shard in before.shards:
+        stay = [node for node in shard.nodes if node not in moved]
+        nodes = (*stay, *(node for node, home in moved.items() if home == shard.name))
+        primary = shard.primary if shard.primary in nodes else None
+        if nodes:
+            shards.append(replace(shard, nodes=nodes, primary=primary))
+    return Topology(tuple(shards))
+
+
+def _ranges(owners: Sequence[str | None]) -> dict[str, tuple[tuple[int, int], ...]]:
+    """Return the ranges of slots of each owner."""
+    ranges: dict[str, tuple[tuple[int, int], ...]] = {}
+    first = 0
+    for slot in range(1, len(owners) + 1):
+        if slot == len(owners) or owners[slot] != owners[first]:
+            name = owners[first]
+            if name is not None:
+                ranges[name] = (*ranges.get(name, ()), (first, slot - 1))
+            first = slot
+    return ranges
