@@ -29,11 +29,12 @@ from harness.history.events import (
 from harness.history.operations import Op
 from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
+from harness.history.sentences import counted, listed
 
 BUS: Final = "/bus"  # ends the names of the ends of a link of the cluster bus
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
+MAX_REASONS = 3
 
 
 class Acting(Protocol):
@@ -184,6 +185,31 @@ class _Cuts:
             return "bus"
         hosts = [end for end in ends if end not in self._nodes and CLIENT_HOST.fullmatch(end)]
         return CLIENTS if hosts else "nodes"
+
+
+def bypassed_disks(recorded: Recorded) -> Iterator[str]:
+    """Yield why the verdict is unknown if a power loss could not undo unsynced writes."""
+    ends = [e.what for e in recorded.events.of(FaultEnded) if e.what.effect.get("bypassed")]
+    if ends:
+        faults = listed(sorted({end.fault for end in ends}))
+        reasons = list(dict.fromkeys(why for end in ends for why in end.effect["bypassed"]))
+        yield (
+            f"the fault {faults} could not discard unsynced writes, because the harness could not "
+            f"track which data was synced to disk ({', '.join(reasons[:MAX_REASONS])})"
+        )
+
+
+def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
+    """Yield a warning if clock faults hit servers whose monotonic clock is the CPU's counter."""
+    ends = [e.what for e in recorded.events.of(FaultEnded) if "monotonic_clock" in e.what.effect]
+    if ends:
+        faults = listed(sorted({end.fault for end in ends}))
+        nodes = listed(sorted({end.effect["node"] for end in ends}))
+        clocks = listed(sorted({end.effect["monotonic_clock"].partition(" @")[0] for end in ends}))
+        yield (
+            f"{faults} affected only the wall clock of {nodes}: the server reads its monotonic "
+            f"clock directly from the CPU's counter ({clocks}), which clock faults cannot change"
+        )
 
 
 # --- failovers

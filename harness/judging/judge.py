@@ -16,24 +16,26 @@ from harness.checkers.durability.acknowledged import (
     Measurement,
     TellsDependencies,
 )
-from harness.checkers.durability.bypass import OtherPrograms, explained
-from harness.checkers.durability.evictions import excused
+from harness.checkers.durability.interference import OtherPrograms, excused
 from harness.checkers.durability.wait import KeptByReplicas
 from harness.checkers.guarantees import within_promises
-from harness.checkers.health.availability import Availability, hardly_served
-from harness.checkers.health.crashes import Crashes
-from harness.checkers.health.damage import UnexplainedDamage
+from harness.checkers.health.availability import Availability, Recovers, hardly_served
+from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.exit_code import ExitCode
-from harness.checkers.health.invariants import Invariants
 from harness.checkers.health.performance import Performance, unsent
-from harness.checkers.health.recovery import Recovers
-from harness.checkers.reach import bypassed_disks, unaffected_clocks
 from harness.checkers.replication.divergence import SameConsumers, SameCopies
 from harness.checkers.replication.replies import AnsweredByReplica, RepliesOfTheRightKind
 from harness.checkers.replication.routes import TrueRoutes
 from harness.checkers.replication.slots import OneOwner
 from harness.checkers.replication.split_brain import OnePrimary
-from harness.checkers.scope import hardly_tested, omitted_operations, scope_of, untested
+from harness.checkers.scope import (
+    bypassed_disks,
+    hardly_tested,
+    omitted_operations,
+    scope_of,
+    unaffected_clocks,
+    untested,
+)
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import OthersSeen
@@ -76,7 +78,7 @@ def judge(
         say(f"checking {number} of {len(checkers)}: {title(name)}")
         checked[name] = checker.check(recorded)
     about_data = {*own, "waited", "copies"}
-    claims = explained(excused(checked, about_data, recorded), about_data, recorded)
+    claims = excused(checked, about_data, recorded)
     under = (record.asked or Asked()).under
     claims = within_promises(claims, under, recorded, own)
     valid = worst(v.valid for v in claims.values() if v.judged)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from harness.checkers.health.recovery import USUAL_S
+from harness.checkers.health.availability import USUAL_S
 from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, TimeLimit

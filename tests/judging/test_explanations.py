@@ -7,7 +7,6 @@ import json
 import pytest
 
 from harness.checkers.datatypes.counter import CounterAccounting
-from harness.checkers.datatypes.ttl import TimesToLive
 from harness.checkers.durability.wait import KeptByReplicas
 from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Isolation
@@ -16,6 +15,7 @@ from harness.checkers.linearizability.checker import OPEN, Entry, Linearizable
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.judging.violations import violations
 from harness.models.lease import Lease
+from harness.redis.checkers.ttl import TimesToLive
 from harness.registry import load
 from tests.cli.test_check import checked, jsonl
 from tests.judging.test_first_screen import history, row

@@ -19,8 +19,7 @@ from harness.history.events import Compared, Difference, FaultBegan, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.extent import UNCOUNTED, extent
-from harness.judging.loss_window import loss_window, of_value
-from harness.judging.moment import moment
+from harness.judging.moment import loss_window, moment, of_value
 from harness.models.register import CasRegister
 from harness.redis.checkers import pubsub as messages
 from harness.redis.checkers import stream_deliveries

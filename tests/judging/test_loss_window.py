@@ -8,7 +8,7 @@ import pytest
 
 from harness.history import History, Op
 from harness.history.recorded import Recorded
-from harness.judging.loss_window import loss_window, of_element
+from harness.judging.moment import loss_window, of_element
 
 MS = 1_000_000
 

@@ -19,7 +19,7 @@ import redis
 
 import harness
 from harness.checkers.consistency.sessions import GUARANTEES
-from harness.checkers.isolation import LEVELS, cycles
+from harness.checkers.isolation import LEVELS, facts
 from harness.environments.ports import LOOPBACK
 from harness.history import History, HistoryWriter, Op
 from harness.points import listening
@@ -267,7 +267,7 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
         named = [each["name"] for each in example.verdict().evidence["anomalies"]]
         assert example.name in named
     known = {name for level in LEVELS.values() for name in level.forbids}
-    known |= {*cycles.NAMES}
+    known |= {*facts.NAMES}
     assert known <= {example.name for example in catalogue.TRANSACTIONS}
     assert {example.judged_by for example in catalogue.OBJECTS} >= set(GUARANTEES)
     drawn = catalogue.drawings()

@@ -1,14 +1,14 @@
-"""Windows without a success, and times to recover."""
+"""Checks outages during a run, and the recovery of the database after all faults are healed."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, Final
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import FaultEnded, SlotsSeen
+from harness.history.events import FaultEnded, Settled, SlotsSeen
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
@@ -19,6 +19,8 @@ IDLE_NS = 10**9  # without an attempt to write
 MOST = 0.5  # of the time
 WINDOWS_MAX = 1000  # that are told
 CUT = "…"  # ends a list of owners that was too long, perhaps within a word
+USUAL_S: Final = 60.0
+STALLED_SHARE: Final = 0.1  # of the time limit; a longer stall of the harness makes it unknown
 
 
 class Availability:
@@ -276,3 +278,51 @@ def hardly_served(verdict: Verdict, *, faults: bool = False) -> str | None:
         f"{worst or 'the database'} had no available primary for {1 - share:.0%} of the time, so "
         f"this run tested little: {advice}"
     )
+
+
+class Recovers:
+    """Checks that every shard accepts writes, and every replica follows its primary, within
+    `most_s` after healing. None: within a minute, or as long as the servers' settings need."""
+
+    def __init__(self, most_s: float | None) -> None:
+        self._given_s = most_s
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        found = recorded.events.of(Settled)
+        if not found:
+            return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
+        event, seen = found[-1], found[-1].what
+        most_s = self._given_s or max(USUAL_S, seen.usual_ms / 1000)
+        evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
+        if event.error is None and seen.ms is not None and seen.ms <= most_s * 1000:
+            why = (
+                "every shard accepted writes and every replica followed its primary "
+                f"{seen.ms / 1000:.3f} s after the faults were healed"
+            )
+            return Verdict(valid=True, why=why, evidence=evidence)
+        if seen.stalled_ms > most_s * 1000 * STALLED_SHARE:
+            why = (
+                "the machine was too busy to measure recovery: the harness stalled for "
+                f"{seen.stalled_ms / 1000:.1f} s"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if seen.unfinished:
+            why = (
+                "the harness could not finish a change that it had begun, such as a slot "
+                f"migration, so recovery was not checked: {event.error}"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
+        if event.error is not None and seen.waited_ms < most_s * 1000:
+            return Verdict(
+                valid=UNKNOWN,
+                why=(
+                    "it is unknown whether the database would have recovered in time, because the "
+                    f"harness stopped waiting for recovery before the time limit: {what}"
+                ),
+                evidence=evidence,
+            )
+        why = (
+            f"the database did not recover within {most_s:g} s after the faults were healed: {what}"
+        )
+        return Verdict(valid=False, why=why, evidence=evidence)

@@ -1,5 +1,6 @@
-"""The check `crashes`: no server fails an assertion, dies of a fatal signal, or refuses its data.
+"""Checks of what servers report about themselves: `crashes`, `damage` and `invariants`.
 
+No server may fail an assertion, die of a fatal signal, or refuse its data.
 A crash is a violation unless an injected fault may explain it; then the verdict is unknown. Other
 unexpected exits, such as a SIGKILL or a port conflict, prove nothing, and `coverage` reports them.
 """
@@ -7,7 +8,7 @@ unexpected exits, such as a SIGKILL or a port conflict, prove nothing, and `cove
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from harness.history.events import (
     Event,
     FaultBegan,
     FaultEnded,
+    InvariantBroken,
     ProcessEnded,
 )
 from harness.history.record import Asked
@@ -46,6 +48,9 @@ _ALARMS: Final[Mapping[str, CrashKind]] = {
 # "Replica was unable to write command to disk", at any time until it has saved again.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
+DAMAGE = TYPES["unexplained-corruption"]
+UNNOTICED = TYPES["undetected-corruption"]
+BROKEN = TYPES["invariant-broken"]
 
 
 class Crashes:
@@ -218,3 +223,58 @@ def _undescribed_exits(recorded: Recorded) -> Iterator[str]:
                 "does not specify whether a server may exit under that fault, so the verdict is "
                 "unknown"
             )
+
+
+class UnexplainedDamage:
+    """Checks that a process reports corrupt data only if a fault acted on disks, and always if a
+    fault corrupted its data. `of_disks`: the kinds of fault that act on disks."""
+
+    def __init__(self, of_disks: Container[str]) -> None:
+        self._of_disks = of_disks
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        findings = Findings(recorded)
+        for began, healed in recorded.events.faults():
+            if healed is not None and healed.what.effect.get("noticed") is False:
+                process, file = began.what.did["process"], began.what.did["file"]
+                findings.report(UNNOTICED, nodes=[process], time=healed.time, file=file)
+        if findings:
+            return findings.verdict({})
+        alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
+        if not alarms:
+            why = "no server process reported corrupt data"
+            return Verdict(valid=True, judged=False, why=why)
+        explained = sorted(
+            {
+                began.what.fault
+                for began, _ in recorded.events.faults()
+                if began.happened and began.what.fault in self._of_disks
+            }
+        )
+        if explained:
+            why = (
+                "a server process reported corrupt data, which the injected faults "
+                f"({', '.join(explained)}) may explain, so this does not count as a violation"
+            )
+            return Verdict(valid=UNKNOWN, judged=False, why=why)
+        for event in alarms:
+            alarm = event.what
+            findings.report(DAMAGE, nodes=[alarm.process], time=event.time, alarm=alarm.what)
+        return findings.verdict({})
+
+
+class Invariants:
+    """Checks that no process reported a broken internal invariant. No fault excuses that."""
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        findings = Findings(recorded)
+        for event in recorded.events.of(InvariantBroken):
+            broken = event.what
+            findings.report(BROKEN, nodes=[broken.process], time=event.time, invariant=broken.what)
+        if findings:
+            return findings.verdict({})
+        return Verdict(
+            valid=True,
+            judged=False,
+            why="no server process reported a violation of its internal invariants",
+        )

@@ -6,7 +6,6 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final
 
-from harness.checkers.health.quantiles import quantiles
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
@@ -140,4 +139,14 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
             type: {bucket: count / (width / 1e9) for bucket, count in sorted(by.items())}
             for type, by in rate.items()
         },
+    }
+
+
+def quantiles(values: Sequence[float]) -> dict[str, float]:
+    """Return {name: quantile} for p50, p90, p99 and max; there must be a value."""
+    ordered = sorted(values)
+    at = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
+    return {
+        name: round(ordered[min(len(ordered) - 1, int(q * len(ordered)))], 3)
+        for name, q in at.items()
     }

@@ -24,6 +24,8 @@ from harness.checkers.isolation.observed import INITIAL, Observed, Read
 # anomaly, and those of data contradict more levels than those with the order of sessions or time.
 COSTS: Final = {WW: 1000, WR: 1001, RW: 1010, PROCESS: 1100, KEYTIME: 1200, REALTIME: 1300}
 FACTS_MAX: Final = 30  # transactions of which all should be compared
+NAMES: Final = ("G0", "G1c", "G-single", "G-nonadjacent", "G2-item")
+ORDERS: Final = {PROCESS: "-process", KEYTIME: "-realtime", REALTIME: "-realtime"}
 
 
 class Fact(NamedTuple):
@@ -344,3 +346,19 @@ class _Graph:
                 if after not in found:
                     heapq.heappush(todo, (cost + fact.cost, next(number), after, (*way, fact)))
         return found
+
+
+def name_of(facts: Sequence[Fact], *, snapshots: bool) -> str:
+    """Return the name of a cycle, after Adya 1999 and Kingsbury & Alvaro 2020 (Elle). The facts
+    that imply the order of versions count as its edges, too.
+    `snapshots`: it contradicts snapshot isolation, so that it has no adjacent rw edges."""
+    kinds = [fact.kind for fact in facts]
+    because = [each.kind for fact in facts for first in fact.because for each in first.all()]
+    every = {*kinds, *because}
+    suffix = next((name for order, name in reversed(ORDERS.items()) if order in every), "")
+    if RW not in kinds and not because:
+        return ("G1c" if WR in kinds else "G0") + suffix
+    adjacent = any(a == b == RW for a, b in zip(kinds, [*kinds[1:], kinds[0]], strict=True))
+    if not snapshots and (adjacent or RW in because):
+        return "G2-item" + suffix
+    return ("G-single" if kinds.count(RW) <= 1 else "G-nonadjacent") + suffix

@@ -13,8 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from harness.checkers import witness
 from harness.checkers.isolation import orders, sentences
-from harness.checkers.isolation.cycles import name_of
-from harness.checkers.isolation.facts import FACTS_MAX, Fact, Facts, along
+from harness.checkers.isolation.facts import FACTS_MAX, Fact, Facts, along, name_of
 from harness.checkers.isolation.graph import KEYTIME, KINDS, RW, WW, Graph, components
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
 from harness.checkers.isolation.observed import INITIAL, Anomaly, Observed, Transaction, plain_value

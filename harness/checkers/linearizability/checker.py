@@ -18,8 +18,14 @@ from msgspec.structs import replace
 from harness.checkers.budget import Spent
 from harness.checkers.linearizability.deciders import decide, decide_keys, needs_search, suited
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.hardness import hardness, hardness_words
-from harness.checkers.linearizability.outcome import Budget, Outcome, budget_of, with_indices_mapped
+from harness.checkers.linearizability.outcome import (
+    Budget,
+    Outcome,
+    budget_of,
+    hardness,
+    hardness_words,
+    with_indices_mapped,
+)
 from harness.checkers.linearizability.problem import ColumnKeys, Keys, Problem
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze

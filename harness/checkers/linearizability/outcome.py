@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from harness.checkers.budget import Meter
+from harness.history.columns import OPEN, Columns
 
 
 class Budget(Struct, frozen=True):
@@ -56,4 +58,36 @@ def with_indices_mapped(outcome: Outcome, to: Callable[[int], int]) -> Outcome:
         order=[to(i) for i in outcome.order],
         core=[to(i) for i in outcome.core],
         stuck=to(outcome.stuck) if outcome.stuck >= 0 else -1,
+    )
+
+
+def hardness(columns: Columns, rows: Sequence[int], outcome: Outcome) -> dict[str, Any]:
+    """Return the size of a key's problem: the number of `operations`, of completed ones that were
+    concurrent `at_once` at most, of those of `unknown` outcome, of completed ones that a partial
+    linearization `explained`, and what was spent."""
+    returned = sorted(columns.ret[row] for row in rows if columns.ret[row] != OPEN)
+    called = sorted(columns.call[row] for row in rows if columns.ret[row] != OPEN)
+    most = ended = 0
+    for begun, call in enumerate(called, 1):
+        while returned[ended] < call:
+            ended += 1
+        most = max(most, begun - ended)
+    stuck = columns.ret[rows[outcome.stuck]] if outcome.stuck >= 0 else 0
+    return {
+        "operations": len(rows),
+        "at_once": most,
+        "unknown": len(rows) - len(returned),
+        "explained": sum(ret < stuck for ret in returned),
+        "configurations": outcome.configurations,
+        "bytes": outcome.bytes,
+        "spent": outcome.how,
+    }
+
+
+def hardness_words(hard: dict[str, Any]) -> str:
+    """Return `hardness` in words: `200 operations, 14 concurrent, 9 of unknown outcome; …`."""
+    unknown = f", {hard['unknown']} with unknown outcome" if hard["unknown"] else ""
+    return (
+        f"{hard['operations']} operations, up to {hard['at_once']} concurrent{unknown}; a "
+        f"linearization was found for the first {hard['explained']} completed operations"
     )

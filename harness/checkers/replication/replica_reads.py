@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from harness.checkers.findings import Findings
-from harness.checkers.health.quantiles import quantiles
+from harness.checkers.health.performance import quantiles
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
 from harness.history.operations import Pair

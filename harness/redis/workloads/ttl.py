@@ -15,12 +15,12 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.ttl import LinearizableExpiry, TimesToLive
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
+from harness.redis.checkers.ttl import LinearizableExpiry, TimesToLive
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
 from harness.workloads.base import WorkloadOptions, beside, effects_by_way, final_reads, log_claims
 

@@ -20,7 +20,6 @@ from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.datatypes.lock import Exclusion, FencingTokens, LinearizableLeases
 from harness.checkers.datatypes.queue import QueueAccounting
 from harness.checkers.datatypes.set import SetAccounting
-from harness.checkers.datatypes.ttl import LinearizableExpiry, TimesToLive
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.models.counter import Counter
@@ -29,6 +28,7 @@ from harness.models.list_queue import ListQueue
 from harness.models.register import CasRegister, Register
 from harness.models.set import GrowSet
 from harness.models.transactions import Transactions
+from harness.redis.checkers.ttl import LinearizableExpiry, TimesToLive
 from tests.support.claims import Row, overlapping
 from tests.support.exploration import SEED
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.datatypes import ttl as claim
-from harness.checkers.datatypes.ttl import EXPIRED_MIN, LinearizableExpiry, TimesToLive
 from harness.history.events import ClocksSeen, FaultBegan, FaultEnded, operations
 from harness.history.recorded import Recorded
+from harness.redis.checkers import ttl as claim
+from harness.redis.checkers.ttl import EXPIRED_MIN, LinearizableExpiry, TimesToLive
 from tests.support.claims import MS, Row, overlapping
 
 TTL_MS = 100

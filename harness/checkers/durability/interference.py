@@ -1,19 +1,20 @@
-"""Reports writes that bypassed the recorder, which can look like data loss.
+"""Causes of missing data that violate no guarantee: evictions, and writes that bypass the recorder.
 
-The keys that they changed are not known. So a violation of a guarantee about data becomes unknown
-in a run in which other programs wrote, or may have written.
+It is not known which keys a full cache evicted, or which keys other programs changed. So in a run
+with either, a violation of a guarantee about data becomes unknown.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from msgspec import to_builtins
+from msgspec import structs, to_builtins
 
-from harness.checkers.durability.evictions import doubted
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import OthersSeen
+from harness.history.events import Evicted
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
 
 MAX_NAMED = 3  # of commands and connections in the sentence; the evidence has more
 
@@ -35,19 +36,25 @@ class OtherPrograms:
         return Verdict(valid=True, judged=False, why=why, evidence=evidence)
 
 
-def explained(
+def excused(
     claims: Mapping[str, Verdict], about_data: Collection[str], recorded: Recorded
 ) -> dict[str, Verdict]:
-    """Return the verdicts, with the violations that unrecorded writes may explain made unknown.
-    `about_data`: the checks that such a write can appear to violate."""
-    reasons = [
-        reason
-        for event in recorded.events.of(OthersSeen)
-        if (reason := _unrecorded_writes(event.what))
-    ]
-    if not reasons:
-        return dict(claims)
-    return doubted(claims, about_data, reasons[0])
+    """Return the verdicts, with the violations that evictions or unrecorded writes may explain made
+    unknown. `about_data`: the checks that a missing or changed key can appear to violate."""
+    evictions = "; ".join(
+        f"{event.what.node} evicted {counted(event.what.keys, 'key')} under maxmemory-policy "
+        f"{event.what.policy}"
+        for event in recorded.events.of(Evicted)
+    )
+    unrecorded = (_unrecorded_writes(event.what) for event in recorded.events.of(OthersSeen))
+    reason = evictions or next(filter(None, unrecorded), "")
+    excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
+    return {
+        name: structs.replace(v, valid=UNKNOWN, why=f"{excuse}: {v.why}")
+        if reason and name in about_data and v.valid is False
+        else v
+        for name, v in claims.items()
+    }
 
 
 def _unrecorded_writes(seen: OthersSeen) -> str:
