@@ -2,7 +2,7 @@
 
 The command line, the demo and the replay call it, and so may a search over specs and plans:
 
-    results = campaign.run(spec, plan_run(Path("results"), spec.directory_name))
+    results = pipeline.run(spec, plan_run(Path("results"), spec.directory_name))
 
 The steps communicate through files, so each can be repeated alone.
 """
@@ -21,18 +21,13 @@ from harness.history.files import encode, read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.judge import judge as judge_recorded
-from harness.redis.application.checking.confirmed import model_defects
-from harness.redis.application.confirmation.step import confirm
-from harness.redis.application.recording.interning import InterningDecoder
-from harness.redis.application.recording.shortening import shorten
-from harness.redis.workloads.application import Application
 from harness.report.page import write_report
 from harness.results import Run, history_hash
 from harness.running.assembly import assemble
 from harness.running.events import Listener
-from harness.running.phases import Phase
+from harness.running.phases import Phase, RecordingWorkload
 from harness.running.progress import Notify
-from harness.running.resolving import model_of_commands, promises_of, whole, workload_of
+from harness.running.resolving import promises_of, whole, workload_of
 from harness.running.runner import Runner
 from harness.spec import APPLICATION, Spec
 from harness.workloads.base import Workload
@@ -102,15 +97,19 @@ def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
     """Replay an invalid application run's counterexamples on a fault-free server, store the replies
     in the history, and check it again. The replay needs the long values."""
     workload, recorded, folder = judged.workload, judged.recorded, judged.run
-    if not replays or judged.results.valid is not False or not isinstance(workload, Application):
+    if (
+        not replays
+        or judged.results.valid is not False
+        or not isinstance(workload, RecordingWorkload)
+    ):
         return judged
     say("replaying the counterexamples on a fault-free server")
-    replayed = confirm(judged.record, recorded, workload.analyzer.of(recorded).found)
+    replayed = workload.confirm(judged.record, recorded)
     if replayed is None:
         return judged
-    known_defects = model_defects(recorded)
+    refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
-    if model_defects(recorded) != known_defects:
+    if workload.refuted(recorded) != refuted:
         return _confirmed(judge(folder, say), say, replays - 1)
     # The workload has cached the result of its search, which is still correct.
     results = judge_recorded(recorded, applicable(judged.record, recorded), workload, (), say)
@@ -176,16 +175,16 @@ def judge(folder: Run, say: Notify = lambda text: None) -> Judged:
 def _judged(folder: Run, say: Notify) -> Judged:
     say("checking the history")
     record = whole(folder.read_record())
-    recorded, warnings = _recorded(folder, record)
     workload = workload_of(record)
+    recorded, warnings = _recorded(folder, record, workload)
     results = judge_recorded(recorded, applicable(record, recorded), workload, warnings, say)
     return Judged(folder, record, recorded, results, workload)
 
 
-def _recorded(folder: Run, record: RunRecord) -> tuple[Recorded, list[str]]:
+def _recorded(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
     """Return what was recorded, with warnings. Raises `HistoryError`."""
-    if record.spec.is_recorded:
-        history, warnings = read_history(folder.history, InterningDecoder().decode)
+    if isinstance(workload, RecordingWorkload):
+        history, warnings = read_history(folder.history, workload.decoder())
     else:
         history, warnings = read_history(folder.history)
     return Recorded(history, record, fenced="fenced" in promises_of(record)), warnings
@@ -194,8 +193,8 @@ def _recorded(folder: Run, record: RunRecord) -> tuple[Recorded, list[str]]:
 def judged_before(folder: Run) -> Judged:
     """Return a run with the verdict that is kept in its folder. Raises `HarnessError`."""
     record = whole(folder.read_record())
-    results = folder.read_results()
-    return Judged(folder, record, _recorded(folder, record)[0], results, workload_of(record))
+    results, workload = folder.read_results(), workload_of(record)
+    return Judged(folder, record, _recorded(folder, record, workload)[0], results, workload)
 
 
 def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
@@ -215,11 +214,12 @@ def judge_again(folder: Run, say: Notify = lambda text: None) -> Judged:
 
 
 def forget_values(folder: Run) -> None:
-    """Take out of the history what an application has stored, if that is long. It may be private,
-    and the verdict stands."""
+    """Remove an application's long values, which may be private, from a checked history."""
     record = folder.read_record()
     if record.spec.workload == APPLICATION and not record.spec.keep_values:
-        shorten(folder.history, model_of_commands(record.target.version))
+        workload = workload_of(record)
+        if isinstance(workload, RecordingWorkload):
+            workload.redact(folder.history)
 
 
 def report(judged: Judged) -> None:

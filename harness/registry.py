@@ -6,6 +6,7 @@ Groups are `harness.targets`, `harness.environments`, `harness.faults`, `harness
 
 from __future__ import annotations
 
+import contextlib
 import difflib
 import functools
 import importlib
@@ -79,6 +80,24 @@ def meant(name: str, known: Iterable[str]) -> str:
 def names(group: str) -> list[str]:
     """Return the names that are registered in an entry point group, sorted."""
     return sorted(_registered(group))
+
+
+@functools.cache
+def plugins() -> list[Any]:
+    """Return the modules of the group `harness.plugins` that can be imported.
+
+    They hold what the core must know of a family of databases where it has no database object, as
+    when it reports a stored run:
+
+        LIBRARIES: The client libraries whose versions a run records.
+        log_time(line): The time of a line in the servers' log format; None for another format.
+        installed(): The servers on this machine, as rows for `harness doctor`.
+    """
+    found = []
+    for entry in _registered("harness.plugins").values():
+        with contextlib.suppress(ImportError):  # other databases work without this plug-in
+            found.append(entry.load())
+    return found
 
 
 def _compat() -> Any:

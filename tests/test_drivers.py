@@ -24,8 +24,8 @@ from harness.redis.application.running.program import Program
 from harness.redis.checkers.client_cache import STALE
 from harness.redis.checkers.driver import INVENTED, TWICE
 from harness.redis.drivers import BUILT_IN
+from harness.redis.drivers.calls import COMMANDS
 from harness.redis.drivers.protocol import Answer, Driver
-from harness.redis.workloads.driver import COMMANDS
 from harness.spec import Spec
 from tests.conftest import ROOT, require
 from tests.support.external_servers import ask

@@ -16,13 +16,13 @@ from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
 from harness.history.record import Plan, PlannedFault, Results
 from harness.inputs.addresses import joined
-from harness.redis.application.running.phase import apply, environment_of
+from harness.redis.application.running.phase import environment_of
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.results import Run
 from harness.running.context import RunContext
-from harness.running.phases import APPLICATION
+from harness.running.phases import recording_phases
 from harness.spec import Spec
 from harness.testing.attended import Attended
 from tests.conftest import require
@@ -71,7 +71,7 @@ async def lose_all_orders(run: RunContext) -> None:
 
 def losing_day(folder: Path, monkeypatch, shop: str = TESTS) -> Verdict:
     """Return `kept-writes` of a day whose orders are all lost after the shop has closed."""
-    phases = [lose_all_orders if phase is apply else phase for phase in APPLICATION]
+    phases = recording_phases(lose_all_orders)
     results, _ = day(
         folder, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
     )

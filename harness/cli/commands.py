@@ -8,6 +8,7 @@ import os
 import sys
 import traceback
 from collections.abc import Mapping
+from typing import Any
 
 import click
 
@@ -20,9 +21,10 @@ from harness.printing import echo
 from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
 # Name -> module of this package, and the first line of its help, equal to that of its docstring.
-COMMANDS: Mapping[str, tuple[str, str]] = {
+# A command without a module belongs to a plug-in: see the entry points of `harness.commands`.
+COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "run": ("run", "Run a workload under faults and check the history for violations."),
-    "demo": ("demo", "Show a lost read on Redis, and how MemoryDB prevents it."),
+    "demo": (None, "Show a lost read on Redis, and how MemoryDB prevents it."),
     "hunt": ("hunt", "Fuzz a target with random workloads, faults and settings."),
     "check": ("check", "Check recorded histories, including those of other tools."),
     "list": ("list_", "List the available targets, workloads, faults and models."),
@@ -39,7 +41,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "serve": ("serve", "Browse, search and compare results in a web browser."),
     "export": ("export", "Export a history in Jepsen's EDN or JSON format, or as CSV."),
     "selftest": ("selftest", "Verify that fuzzing finds the deliberate bugs of a target."),
-    "bench": ("bench", "Benchmark the reference MemoryDB against Redis and Valkey."),
+    "bench": (None, "Benchmark the reference MemoryDB against Redis and Valkey."),
 }
 # The groups of `harness --help`. `harness -h` describes the commands of the first one.
 GROUPS: Mapping[str, str] = {
@@ -48,6 +50,15 @@ GROUPS: Mapping[str, str] = {
     "Results": "shrink replay report compare serve export",
     "Batches and benchmarks": "matrix selftest bench",
 }
+
+
+def _imported(name: str) -> Any:
+    module = COMMANDS[name][0]
+    if module is not None:
+        return importlib.import_module(f"harness.cli.{module}").command
+    from harness.registry import load  # slow to import, and not needed for the help
+
+    return load("harness.commands", name)
 
 
 class Commands(GroupedHelp, click.Group):
@@ -63,11 +74,10 @@ class Commands(GroupedHelp, click.Group):
         collects = gc.isenabled()
         gc.disable()
         try:
-            module = importlib.import_module(f"harness.cli.{COMMANDS[cmd_name][0]}")
+            command: click.Command = _imported(cmd_name)
         finally:
             if collects:
                 gc.enable()
-        command: click.Command = module.command
         return command
 
     def resolve_command(

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from harness.checkers.durability.loss_groups import Term
 from harness.checkers.health.performance import series
 from harness.checkers.replication.sessions import Place
 from harness.history.names import key_names
@@ -24,7 +25,6 @@ from harness.history.recorded import Recorded
 from harness.judging.extent import extent
 from harness.judging.headline import with_headlines
 from harness.judging.moment import moment
-from harness.redis.application.checking.loss_summary import Term
 from harness.report import earlier, happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis

@@ -2,8 +2,8 @@
 beside an operation.
 
 `clients_began` of test.json tells when that axis begins. Lines begin with a time as servers print
-it: seconds, or a date, which has no zone in the logs of Redis. A line without one, as in a
-traceback, belongs to the line before it.
+it: seconds, an ISO date, or a format that a plug-in knows; a date may lack its zone. A line without
+a time, as in a traceback, belongs to the line before it.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import msgspec
 
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.registry import plugins
 from harness.report.explained import Alike
 from harness.report.operations import packed
 
@@ -28,10 +29,7 @@ LINE = 400  # characters of a line; of longer ones the beginning is told
 TOLD = 1_000_000  # characters of all lines, which deflate to a quarter or less
 BESIDE_S = 60  # before the clients began and after they ended; other lines are of other runs
 
-_MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun",
-                  "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")  # fmt: skip
 _SECONDS: Final = re.compile(r"\d+\.\d+(?= )")
-_REDIS: Final = re.compile(r"\d+:[A-Z] (\d\d) (\w{3}) (\d{4}) (\d\d:\d\d:\d\d\.\d{3}) ", re.ASCII)
 _ISO: Final = re.compile(
     r"\W?(\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z|[+-]\d\d:?\d\d)?)", re.ASCII
 )
@@ -127,9 +125,10 @@ def _within(
 def _date(text: str) -> datetime | None:
     """Return the time with which a line begins."""
     try:
-        if found := _REDIS.match(text):
-            day, month, year, time = found.groups()
-            return datetime.fromisoformat(f"{year}-{_MONTHS.index(month) + 1:02}-{day} {time}")
+        for plugin in plugins():
+            date: datetime | None = plugin.log_time(text)
+            if date is not None:
+                return date
         if found := _SECONDS.match(text):
             return datetime.fromtimestamp(float(found[0]), UTC)
         if found := _ISO.match(text):

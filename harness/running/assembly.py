@@ -28,9 +28,7 @@ from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.redis.application.running.program import program_of
 from harness.redis.client import Guiding, WriteConcern
-from harness.redis.drivers import command_of
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.spec import ALL, NONE, Spec
@@ -207,12 +205,7 @@ def _refuse_login(spec: Spec) -> None:
 
 
 def _admit(env: Environment, spec: Spec, folder: Path) -> None:
-    """Let other programs in, before faults are drawn that disturb them. Raises `UsageError`, also
-    if one that is to be started is not there."""
-    if spec.application is not None:
-        program_of(spec.application)
-    if spec.driver is not None:
-        program_of(command_of(spec.driver), "--driver")
+    """Let other programs in, before faults are drawn that disturb them. Raises `UsageError`."""
     if not isinstance(env, ServesApplications):
         raise UsageError(
             f"--env {env.name} cannot be used with external client programs, because they cannot "

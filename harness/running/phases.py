@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Final, Protocol, runtime_checkable
 
-from harness.redis.application.running.phase import apply
-from harness.redis.drivers.phase import call
+from harness.history.events import Noted
+from harness.history.operations import Op
+from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
 from harness.running.asking import ask_nodes
+from harness.running.assembly import Parts
 from harness.running.auditing import audit, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.driving import drive, play, read_again
 from harness.running.healing import heal
 from harness.running.starting import connect, prepare, start
+from harness.spec import Spec
+from harness.workloads.base import Scripted
 
 Phase = Callable[[RunContext], Awaitable[None]]
 PHASES: Final[Sequence[Phase]] = (
     start, prepare, connect, drive, heal, read_again, ask_nodes, audit, look_for_crashes,
 )  # fmt: skip
-APPLICATION: Final[Sequence[Phase]] = (
-    start, prepare, apply, ask_nodes, audit, look_for_crashes,
-)  # fmt: skip
-DRIVEN: Final[Sequence[Phase]] = tuple(call if each is apply else each for each in APPLICATION)
 SCRIPTED: Final[Sequence[Phase]] = (start, prepare, play, look_for_crashes)
 
 
@@ -29,3 +32,53 @@ def after(phase: Phase, *more: Phase) -> Sequence[Phase]:
     """Return all phases, with more of them after one."""
     at = PHASES.index(phase) + 1
     return (*PHASES[:at], *more, *PHASES[at:])
+
+
+def recording_phases(record: Phase) -> Sequence[Phase]:
+    """Return the phases of a run whose clients are other programs. `record`: the phase that runs
+    and records these programs, and heals the faults."""
+    return start, prepare, record, ask_nodes, audit, look_for_crashes
+
+
+@runtime_checkable
+class RecordingWorkload(Protocol):
+    """A workload whose operations are sent by other programs, and only recorded by the harness.
+
+    Recording needs the database's wire protocol, so a plug-in provides all of it.
+    """
+
+    def phases(self, spec: Spec) -> Sequence[Phase]:
+        """Return the phases of a run."""
+        ...
+
+    def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
+        """Record whichever programs connect during the block, then heal the faults."""
+        ...
+
+    def variables(self, run: RunContext) -> dict[str, str]:
+        """Return the environment variables by which programs find the database."""
+        ...
+
+    def decoder(self) -> Callable[[bytes], Op]:
+        """Return a new decoder for the lines of a history."""
+        ...
+
+    def confirm(self, record: RunRecord, recorded: Recorded) -> Noted | None:
+        """Replay an invalid run's counterexamples on a fault-free server. Return the replies as an
+        event for the history, or None if there is nothing to replay."""
+        ...
+
+    def refuted(self, recorded: Recorded) -> Sequence[int]:
+        """Return the indexes of the operations at which a replay showed the model to be wrong."""
+        ...
+
+    def redact(self, history: Path) -> None:
+        """Remove long values from a checked history. Raises `HistoryError`."""
+        ...
+
+
+def phases_of(parts: Parts) -> Sequence[Phase]:
+    """Return the phases that a run's workload needs."""
+    if isinstance(parts.workload, RecordingWorkload):
+        return parts.workload.phases(parts.spec)
+    return SCRIPTED if isinstance(parts.workload, Scripted) else PHASES

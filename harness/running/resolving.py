@@ -27,10 +27,9 @@ from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.redis.client import WriteConcern, parse_concern
 from harness.redis.client.write_concern import LEAST_TIMEOUT_S
-from harness.redis.workloads.driver import Driven
 from harness.registry import load
 from harness.running.world import with_world
-from harness.spec import ALL, FLAGS, Spec
+from harness.spec import ALL, APPLICATION, FLAGS, Spec
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.values import Values
 
@@ -88,6 +87,8 @@ def resolve(
     else:
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
+    if spec.is_recorded:
+        load(WORKLOADS, APPLICATION).check_program(spec)
     return Resolved(
         spec=spec,
         credentials=replace(
@@ -143,7 +144,9 @@ def _target(spec: Spec, kind: Any) -> Any:
 
 def _workload(spec: Spec) -> Any:
     """Return what makes the workload of a spec, given its options. Raises `UsageError`."""
-    return load(WORKLOADS, spec.workload) if spec.driver is None else partial(Driven, spec.workload)
+    if spec.driver is not None:
+        return partial(load(WORKLOADS, APPLICATION).by_driver, spec.workload)
+    return load(WORKLOADS, spec.workload)
 
 
 def _concern(spec: Spec) -> WriteConcern | None:

@@ -13,11 +13,10 @@ from harness.running.auditing import has_crashed, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.events import Listener
 from harness.running.invariants import EndedByInvariant
-from harness.running.phases import APPLICATION, DRIVEN, PHASES, SCRIPTED, Phase
+from harness.running.phases import Phase, phases_of
 from harness.running.progress import Notify, Progress
 from harness.running.record import record_of
 from harness.running.starting import begin_recording
-from harness.workloads.base import Scripted
 
 
 class Runner:
@@ -35,10 +34,7 @@ class Runner:
         """`say`: prints the line of progress. `phases`: those that the workload has, if None."""
         progress = Progress(say, parts.spec.time_limit_s)
         self._context = RunContext(parts, run, [progress, *listeners])
-        usual = SCRIPTED if isinstance(parts.workload, Scripted) else PHASES
-        usual = usual if parts.spec.application is None else APPLICATION
-        usual = usual if parts.spec.driver is None else DRIVEN
-        self._phases = usual if phases is None else phases
+        self._phases = phases_of(parts) if phases is None else phases
 
     def record(self) -> RunRecord:
         """Return the content of test.json."""

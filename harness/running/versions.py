@@ -11,11 +11,16 @@ import inspect
 import platform
 from pathlib import Path
 
+from harness.registry import plugins
+
 
 def versions(target: type) -> dict[str, str]:
     """Return versions by name. Queries the machine, so simulated code must not call it."""
     found = {"python": platform.python_version(), "platform": platform.platform()}
-    for package in ("consistency-harness", "redis", "hiredis"):
+    for package in (
+        "consistency-harness",
+        *(name for each in plugins() for name in each.LIBRARIES),
+    ):
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):
             found[package] = importlib.metadata.version(package)
     return {**found, "code": code_hash(target)}

@@ -19,8 +19,8 @@ from harness.inputs.addresses import joined
 from harness.nemesis.nemesis import ELECTION_S, RETRY_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
-from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
+from harness.running.phases import RecordingWorkload
 from harness.running.plan import LEAST_S
 from harness.running.record import record_of
 from harness.spec import NONE
@@ -95,8 +95,12 @@ class Attended:
         }  # fmt: skip
         return Described(
             target=run.spec.target, version=run.target.describe().version, nodes=nodes,
-            variables=variables(env, run.target), faults=[*self._active.values()],
+            variables=self._variables(), faults=[*self._active.values()],
         )  # fmt: skip
+
+    def _variables(self) -> dict[str, str]:
+        workload = self._run.workload
+        return workload.variables(self._run) if isinstance(workload, RecordingWorkload) else {}
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> Begun:
         """Inject a fault, see `harness.testing.asked`; `for_s`: heal it after that time."""

@@ -29,15 +29,13 @@ import msgspec
 import uvicorn
 
 from harness import pipeline
+from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
-from harness.history.events import Doubt
 from harness.history.record import Plan
-from harness.redis.application.running.phase import apply, environment_of, unheard
-from harness.redis.application.running.traffic import recorded
 from harness.redis.probes.recovery import await_recovery
 from harness.results import plan_run
 from harness.running.context import RunContext
-from harness.running.phases import APPLICATION
+from harness.running.phases import RecordingWorkload, recording_phases
 from harness.testing.attended import Attended
 from harness.testing.background import Asked
 from harness.testing.control import application
@@ -94,7 +92,7 @@ class Keeper:
             pipeline.run(
                 self._asked.spec, self._folder, plan=Plan(), password=self._asked.password,
                 say=lambda text: self._starter.tell(doing=text),
-                phases=[self._attend if phase is apply else phase for phase in APPLICATION],
+                phases=recording_phases(self._attend),
             )  # fmt: skip
         except Exception as e:
             if not self._kept.url:
@@ -118,11 +116,10 @@ class Keeper:
             os.dup2(log.fileno(), 2)
         for number in (signal.SIGINT, signal.SIGTERM):  # the server hears them, and ends
             signal.signal(number, signal.SIG_IGN)
-        env = environment_of(run)
-        async with recorded(run, env):
-            await self._serve(run, Attended(run, env))
-            if not (heard := await env.heard()).writes:
-                run.note(Doubt(what=unheard(heard)))
+        assert isinstance(run.workload, RecordingWorkload)
+        assert isinstance(run.env, ServesApplications)
+        async with run.workload.recording(run):
+            await self._serve(run, Attended(run, run.env))
 
     async def _serve(self, run: RunContext, database: Attended) -> None:
         """Answer requests until one of them, or a signal, ends the database."""

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
+from harness.checkers.durability.loss_groups import Alike, Term
 from harness.checkers.linearizability.checker import check
 from harness.checkers.replication.sessions import Place
 from harness.checkers.verdict import Verdict
@@ -16,7 +17,6 @@ from harness.history import NEMESIS, History, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.models.register import Register
-from harness.redis.application.checking.loss_summary import Alike, Term
 from harness.report.advice import advice
 from harness.report.data import document
 from harness.report.ladder import ladder

@@ -26,8 +26,8 @@ from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.redis.drivers import command_of
+from harness.redis.drivers.calls import COMMANDS, Turn
 from harness.redis.drivers.protocol import Driver
-from harness.redis.workloads.driver import Driven
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 
@@ -43,8 +43,9 @@ class _Callers:
     no more."""
 
     def __init__(self, run: RunContext, driver: Driver) -> None:
-        assert isinstance(run.workload, Driven)
-        self._run, self._driver, self._workload = run, driver, run.workload
+        self._run, self._driver = run, driver
+        self._command = COMMANDS[run.workload.name]
+        self._prefix = key_prefix(run.env, run.folder.path)
         self._numbers = itertools.count(1)
         self._healed_at: int | None = None
         self._back: set[int] = set()  # those who got an answer after that
@@ -59,7 +60,7 @@ class _Callers:
         before: DriverCall | None = None
         while not self.over.is_set():
             number, called = next(self._numbers), run.now()
-            command = self._workload.command(caller, number, before)
+            command = self._command(Turn(self._prefix, caller, number, before))
             self.made[number] = DriverCall(caller, called, command)
             answer = await self._driver.call(number, command)
             before = self.made[number] = replace(

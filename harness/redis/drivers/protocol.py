@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.redis.workloads.driver import is_cached, key_of
+from harness.redis.drivers.calls import is_cached, key_of
 from harness.running.hiding import Hider
 
 ENDED: Final = "the driver program exited"

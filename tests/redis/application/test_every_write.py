@@ -24,11 +24,11 @@ from harness.environments.ports import LOOPBACK
 from harness.history.files import read_history
 from harness.history.record import Plan
 from harness.history.recorded import Recorded
-from harness.redis.application.running.phase import apply, environment_of
+from harness.redis.application.running.phase import environment_of
 from harness.redis.application.running.traffic import recorded
 from harness.results import Run
 from harness.running.context import RunContext
-from harness.running.phases import APPLICATION
+from harness.running.phases import recording_phases
 from harness.running.resolving import workload_of
 from harness.spec import Spec
 from harness.testing.attended import Attended
@@ -135,7 +135,7 @@ def fail_over(
             database.record()
 
     spec = Spec(target="redis", binary=str(examples.binary), nodes=2, workload="application")
-    phases = [application if phase is apply else phase for phase in APPLICATION]
+    phases = recording_phases(application)
     pipeline.execute(spec, run := Run(folder), plan=Plan(), phases=phases)
     return Recorded(read_history(run.history)[0], run.read_record())
 

@@ -13,6 +13,7 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.events import FinalBegan
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
+from harness.redis.application.workload import Driven
 from harness.redis.checkers.driver import (
     DENIED,
     INVENTED,
@@ -22,7 +23,6 @@ from harness.redis.checkers.driver import (
     outages,
 )
 from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
-from harness.redis.workloads.driver import Driven
 from harness.workloads.base import WorkloadOptions
 
 MS = 1_000_000

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import ClockErrors
+from harness.checkers.durability.loss_groups import described
 from harness.checkers.durability.promotions import Promotions, promoted, terms_of_primaries
 from harness.checkers.durability.write_risk import risk_windows
 from harness.checkers.findings import TOLD_MAX, Findings
@@ -39,7 +40,6 @@ from harness.redis.application.checking.formatting import (
     key_text,
 )
 from harness.redis.application.checking.loss_summary import (
-    described,
     key_groups,
     longevity,
     successor,

@@ -8,8 +8,9 @@ executed again, and each part of a key remembers the writes that gave it its val
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from harness.checkers.durability.loss_groups import Change, Effect
 from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import Done
@@ -24,11 +25,6 @@ ADDING: Final = frozenset(
     {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
      "ZINCRBY"}
 )  # fmt: skip
-
-
-# How a key differs that exists with and without the lost writes.
-Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
-Effect = Literal["missing", "came-back"] | Change
 
 
 class KeyLoss(NamedTuple):

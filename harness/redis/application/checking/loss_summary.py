@@ -10,129 +10,22 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-import msgspec
-
-from harness.checkers.durability.promotions import Promotions, promoted
+from harness.checkers.durability.loss_groups import Alike, Effect, Term
+from harness.checkers.durability.promotions import Promotions
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import counted
-from harness.redis.application.checking.effects import Effect, Lost
+from harness.redis.application.checking.effects import Lost
 from harness.redis.application.checking.formatting import describe_command, key_text
 
 MAX_GROUPS: Final = 8  # of keys, for each term
-MAX_GROUPS_IN_LINE: Final = 4
 MAX_KEYS: Final = 1000  # that are listed of each group
-MAX_PATTERN_CHARS: Final = 48
 NO_TTL_S: Final = 10**11  # a longer lifetime means that a key has no TTL
 _TOKEN: Final = re.compile(r"(?<=:)(?=[\w-]*[A-Z])(?=[\w-]*[a-z])(?=[\w-]*\d)[\w-]{20,}")
 _VARIES: Final = re.compile(r"[^\s:/|.,{}\-_]*\d[^\s:/|.,{}\-_]*")
 _REPEATED: Final = re.compile(r"\*([-_.]\*)+")  # as in a UUID
-_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
-_VERBS: Final = {  # for one key, and for several
-    "missing": ("is missing", "are missing"),
-    "reverted": ("reverted", "reverted"),
-    "came-back": ("came back", "came back"),
-    "ttl-reverted": ("lost a TTL change", "lost a TTL change"),
-    "group-reverted": ("lost a consumer group change", "lost consumer group changes"),
-    "pending-again": ("has entries that are pending again", "have entries that are pending again"),
-    None: ("lost a write", "lost writes"),
-}
-
-
-class Alike(msgspec.Struct, kw_only=True):
-    """Keys with similar names on which lost writes had the same effect.
-
-    Attributes:
-        name: The pattern of their names, with * for the parts that differ.
-        count: The number of keys.
-        keys: The first `MAX_KEYS` of them.
-        writes: The number of lost writes to them.
-        first: The first of these writes.
-        effect: What the loss did to the keys; None if that is not known.
-        ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
-    """
-
-    name: str
-    count: int = 0
-    keys: list[str] = []
-    writes: int = 0
-    first: str
-    effect: Effect | None = None
-    ttl_s: int | None = None
-
-    @property
-    def ttl(self) -> str:
-        """The longest TTL as a text; empty if it is not known."""
-        if self.ttl_s is None:
-            return "none" if self.effect else ""
-        unit, seconds = next((each for each in _UNITS if self.ttl_s >= 2 * each[1]), ("s", 1))
-        return f"{round(self.ttl_s / seconds)} {unit}"
-
-    def __str__(self) -> str:
-        name = self.keys[0] if self.count == 1 else self.name
-        if len(name) > MAX_PATTERN_CHARS or not name.isprintable():
-            name = self.name[:MAX_PATTERN_CHARS].encode("unicode_escape").decode()
-            name += "…" * (len(self.name) > MAX_PATTERN_CHARS)
-        deleted, verb = "deleted " * (self.effect == "came-back"), _VERBS[self.effect]
-        if self.count == 1:
-            return f"the {deleted}key {name} {verb[0]}"
-        return f"{self.count:,} {deleted}{name} keys {verb[1]}"
-
-
-class Term(msgspec.Struct, kw_only=True):
-    """The lost writes that a node acknowledged during one term as the primary.
-
-    Attributes:
-        from_s: When the first of them was acknowledged.
-        until_s: When the last of them was acknowledged.
-        next: The next primary and when it was promoted; the same node if it restarted.
-        faults: The faults that were active meanwhile, each with its number and start time.
-        alike: The groups of affected keys, long-lived keys first.
-        others: The number of keys in further groups.
-    """
-
-    node: str
-    from_s: float
-    until_s: float
-    writes: int
-    next: tuple[str, float] | None
-    faults: list[tuple[str, int, float]]
-    alike: list[Alike]
-    others: int = 0
-
-    @property
-    def acknowledged(self) -> str:
-        begin, end = f"{self.from_s:.3f} s", f"{self.until_s:.3f} s"
-        when = f"at {end}" if begin == end else f"from {begin} to {end}"
-        return f"acknowledged by {self.node} {when}"
-
-    @property
-    def during(self) -> str:
-        """The preposition for the faults, which may have ended before a stale primary's writes."""
-        return "after" if self.next is not None and self.next[1] < self.from_s else "during"
-
-    @property
-    def then(self) -> str:
-        """A clause that names the next primary; empty if none is known."""
-        return "" if self.next is None else promoted(self.node, *self.next)
-
-    def __str__(self) -> str:
-        faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
-        during = f", {self.during} {faults}" if faults else ""
-        effects = described(self.alike, MAX_GROUPS_IN_LINE, self.others)
-        writes = counted(self.writes, "write")
-        return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
-
-
-def described(groups: Sequence[Alike], most: int, others: int = 0) -> str:
-    """Return `4 session:* keys reverted, 2 deleted cart:* keys came back, and 7 other keys lost
-    writes`. `most`: groups to name; `others`: keys in groups that are not passed."""
-    others += sum(group.count for group in groups[most:])
-    rest = [f"and {counted(others, 'other key')} lost writes"] if others else []
-    return ", ".join([*map(str, groups[:most]), *rest])
 
 
 def alike(key: str) -> str:

@@ -9,6 +9,8 @@ those after the application's end are skipped.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import AsyncIterator
 from typing import Final
 
 from harness.environments.protocol import Heard, ServesApplications
@@ -49,6 +51,16 @@ async def apply(run: RunContext) -> None:
             run.note(use.ended())
         if not use.heard.writes:
             run.note(Doubt(what=unheard(use.heard)))
+
+
+@contextlib.asynccontextmanager
+async def recorded_on_request(run: RunContext) -> AsyncIterator[None]:
+    """Record the programs that the user starts during the block, as with `harness up`."""
+    env = environment_of(run)
+    async with recorded(run, env):
+        yield
+        if not (heard := await env.heard()).writes:
+            run.note(Doubt(what=unheard(heard)))
 
 
 def unheard(heard: Heard) -> str:

@@ -19,7 +19,7 @@ from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.operations import by_database
-from harness.redis.workloads.application import Application
+from harness.redis.application.workload import Application
 from harness.topology import Shard
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands

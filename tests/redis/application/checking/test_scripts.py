@@ -8,7 +8,7 @@ import pytest
 
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.redis.workloads.application import Application
+from harness.redis.application.workload import Application
 from harness.workloads.base import WorkloadOptions
 
 MS = 1_000_000

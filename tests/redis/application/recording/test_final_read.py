@@ -21,8 +21,8 @@ from harness.redis.application.recording.final_read import FUNCTIONS, read_all
 from harness.redis.application.recording.frames import CLOSED, HEARD, OPENED, REPLY, REQUEST
 from harness.redis.application.recording.performed import ANY
 from harness.redis.application.running import final_read, traffic
+from harness.redis.application.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
-from harness.redis.workloads.application import Application
 from harness.running.assembly import TRAFFIC
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions

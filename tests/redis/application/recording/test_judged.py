@@ -14,7 +14,7 @@ from harness.checkers.replication.replies import RepliesOfTheRightKind
 from harness.history import events
 from harness.history.operations import History
 from harness.history.recorded import Recorded
-from harness.redis.workloads.application import Application
+from harness.redis.application.workload import Application
 from harness.workloads.base import WorkloadOptions
 from tests.redis.application.recording.conversation import MS, Tape, bulk
 from tests.support.exploration import amount

@@ -1,7 +1,7 @@
-"""Workloads that are played through a driver: a client library with its own retries.
+"""The calls that each workload makes through a driver: a client library with its own retries.
 
-Each of some callers makes one call after the other. The words of a call are never those of another
-one, so that the recorded traffic tells how often the driver has sent it, and what became of that.
+Each caller makes one call at a time. The arguments of a call are unique, so the recorded traffic
+shows how often the driver sent the call, and with which result.
 """
 
 from __future__ import annotations
@@ -9,14 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from harness.checkers.verdict import Checker
-from harness.errors import UsageError
 from harness.history.application_events import DriverCall
-from harness.redis.checkers.client_cache import FreshCache
-from harness.redis.checkers.driver import CallersBack, OncePerCall
 from harness.redis.checkers.driver_effects import ACQUIRE, RELEASE, TAKE
-from harness.redis.workloads.application import Application
-from harness.workloads.base import WorkloadOptions
 
 CALLS_A_KEY: Final = 2000  # of all callers, so that no set or list becomes long
 LEASE_MS: Final = 500
@@ -86,30 +80,3 @@ def key_of(command: list[str]) -> str:
 def is_cached(command: list[str]) -> bool:
     """Return whether a call is one of the client with a cache."""
     return command[0] in ("GET", "STRLEN")
-
-
-class Driven(Application):
-    """Claims: those of an application, and that the driver had each call done once at most, and
-    told its caller what a server had answered; of `cache`, that the driver's cache was fresh."""
-
-    def __init__(self, name: str, options: WorkloadOptions) -> None:
-        """Raises `UsageError` if no workload of this name can be played through a driver."""
-        super().__init__(options)
-        if name not in COMMANDS:
-            known = ", ".join(COMMANDS)
-            raise UsageError(
-                f"--workload {name} cannot be used with --driver; choose from: {known}"
-            )
-        self.name = name
-        self._prefix = options.prefix
-
-    def command(self, caller: int, number: int, before: DriverCall | None) -> list[str]:
-        """Return the words of a caller's next call, see `Turn`."""
-        return COMMANDS[self.name](Turn(self._prefix, caller, number, before))
-
-    def claims(self) -> dict[str, Checker]:
-        # What an application's claims suspect of connections is known of calls.
-        own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
-        if self.name == CACHE:
-            own = {"fresh-cache": FreshCache()}
-        return {**self.claims_of_database(), **own, "callers": CallersBack()}

@@ -1,0 +1,158 @@
+"""Record and check the commands that your own application sends (`--application`).
+
+These workloads send no operations themselves. They implement `running.phases.RecordingWorkload`,
+through which the core runs and checks an application, or a client library (`--driver`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+
+from harness.checkers.verdict import Checker
+from harness.db import Disturbance
+from harness.errors import UsageError
+from harness.generators import Generator
+from harness.history.confirmation_events import Replayed
+from harness.history.operations import Op
+from harness.history.record import RunRecord
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.checks import (
+    Analyzer,
+    KeptWrites,
+    LinearizableReplies,
+)
+from harness.redis.application.checking.confirmed import WithConfirmation, model_defects
+from harness.redis.application.checking.connections import Interrupted, SentAgain
+from harness.redis.application.checking.coverage_check import EnoughWritesChecked
+from harness.redis.application.checking.replicas import ValuesOfReplicas
+from harness.redis.application.confirmation.step import confirm
+from harness.redis.application.recording.interning import InterningDecoder
+from harness.redis.application.recording.shortening import shorten
+from harness.redis.application.running.phase import apply, environment_of, recorded_on_request
+from harness.redis.application.running.program import program_of
+from harness.redis.application.running.variables import variables
+from harness.redis.checkers.client_cache import FreshCache
+from harness.redis.checkers.driver import CallersBack, OncePerCall
+from harness.redis.client import Form, RedisConnection
+from harness.redis.drivers import command_of
+from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
+from harness.redis.drivers.phase import call
+from harness.running.context import RunContext
+from harness.running.phases import PHASES, Phase, recording_phases
+from harness.running.resolving import model_of_commands
+from harness.spec import Spec
+from harness.workloads.base import WorkloadOptions
+
+
+class Application:
+    """Claim: what the database answered an application is linearizable, and what it acknowledged is
+    kept."""
+
+    name = "application"
+    depends_on: frozenset[Disturbance] = frozenset()
+    reads = frozenset({"read"})
+    forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
+    minimum: Mapping[str, int] = {}
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        self._model = model_of_commands(options.server)
+        self.analyzer = Analyzer(self._model)
+
+    @staticmethod
+    def by_driver(name: str, options: WorkloadOptions) -> Application:
+        """Return the workload of this name for `--driver`. Raises `UsageError`."""
+        return Driven(name, options)
+
+    @staticmethod
+    def check_program(spec: Spec) -> None:
+        """Raise `UsageError` if the program of `--application` or `--driver` is not found."""
+        if spec.application is not None:
+            program_of(spec.application)
+        if spec.driver is not None:
+            program_of(command_of(spec.driver), "--driver")
+
+    def phases(self, spec: Spec) -> Sequence[Phase]:
+        return PHASES if spec.application is None else recording_phases(apply)
+
+    def recording(self, run: RunContext) -> AbstractAsyncContextManager[None]:
+        return recorded_on_request(run)
+
+    def variables(self, run: RunContext) -> dict[str, str]:
+        return variables(environment_of(run), run.target)
+
+    def decoder(self) -> Callable[[bytes], Op]:
+        return InterningDecoder().decode
+
+    def confirm(self, record: RunRecord, recorded: Recorded) -> Replayed | None:
+        return confirm(record, recorded, self.analyzer.of(recorded).found)
+
+    def refuted(self, recorded: Recorded) -> Sequence[int]:
+        return model_defects(recorded)
+
+    def redact(self, history: Path) -> None:
+        shorten(history, self._model)
+
+    def notes(self) -> Sequence[str]:
+        unjudged: Sequence[str] = self._model.unjudged
+        return unjudged
+
+    def generator(self) -> Generator:
+        raise UsageError(
+            "--workload application needs a program to run; pass --application COMMAND"
+        )
+
+    def final(self) -> Generator | None:
+        return None
+
+    def claims(self) -> dict[str, Checker]:
+        return {
+            **self.claims_of_database(),
+            "replica-values": ValuesOfReplicas(self._model),
+            "interrupted": Interrupted(),
+            "sent-again": SentAgain(),
+        }
+
+    def claims_of_database(self) -> dict[str, Checker]:
+        """Return the checks of the database's behavior, which share one analysis."""
+        return {
+            "kept-writes": WithConfirmation(KeptWrites(self.analyzer)),
+            "linearizable": WithConfirmation(LinearizableReplies(self.analyzer)),
+            "judged-keys": EnoughWritesChecked(self.analyzer),
+        }
+
+    def keys_of(self, op: Op, /) -> Sequence[str]:
+        words, seen = op.value[1][:2]
+        return [key.decode("latin-1") for key in self._model.keys_of(op.f, words, seen)]
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        raise UsageError(
+            "--workload application only records the application's commands, and cannot send its "
+            "own"
+        )
+
+
+class Driven(Application):
+    """Claims: those of an application, and that the driver had each call done once at most, and
+    told its caller what a server had answered; of `cache`, that the driver's cache was fresh."""
+
+    def __init__(self, name: str, options: WorkloadOptions) -> None:
+        """Raises `UsageError` if no workload of this name can be played through a driver."""
+        super().__init__(options)
+        if name not in COMMANDS:
+            known = ", ".join(COMMANDS)
+            raise UsageError(
+                f"--workload {name} cannot be used with --driver; choose from: {known}"
+            )
+        self.name = name
+
+    def phases(self, spec: Spec) -> Sequence[Phase]:
+        return recording_phases(call)
+
+    def claims(self) -> dict[str, Checker]:
+        # What an application's claims suspect of connections is known of calls.
+        own: dict[str, Checker] = {"driver": OncePerCall(self.analyzer, REPEATABLE)}
+        if self.name == CACHE:
+            own = {"fresh-cache": FreshCache()}
+        return {**self.claims_of_database(), **own, "callers": CallersBack()}
