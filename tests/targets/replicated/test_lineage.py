@@ -71,7 +71,7 @@ def test_how_far_a_replica_is_behind() -> None:
 
 def test_what_has_another_history_is_not_behind() -> None:
     primary = replication("master", "b", 150, "a", 101)
-    assert lag_bytes(primary, replication("slave", "a", 101)) is None, "the primary lacks a byte of it"
+    assert lag_bytes(primary, replication("slave", "a", 101)) is None, "the primary lacks a byte"
     assert lag_bytes(primary, replication("slave", "c", 50)) is None
     assert lag_bytes(primary, replication("master", "b", 100)) is None
     assert lag_bytes(primary, {}) is lag_bytes({}, replication("slave", "b", 100)) is None
