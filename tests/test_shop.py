@@ -24,7 +24,7 @@ from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.spec import Spec
-from harness.testing.attended import Attended
+from harness.testing.controller import Attended
 from tests.conftest import require
 
 pytestmark = pytest.mark.real

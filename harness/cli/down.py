@@ -11,8 +11,8 @@ from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, Command
 from harness.cli.text import LiveLine
 from harness.results import find_run
-from harness.testing.background import end
-from harness.testing.kept import found
+from harness.testing.launcher import end
+from harness.testing.state_file import found
 
 
 @click.command(

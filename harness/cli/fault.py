@@ -10,8 +10,8 @@ from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.history.sentences import did
 from harness.printing import echo, echo_json
-from harness.testing.background import ask
-from harness.testing.kept import found
+from harness.testing.launcher import ask
+from harness.testing.state_file import found
 
 
 @click.command(

@@ -8,8 +8,8 @@ from harness.cli.background import NAME
 from harness.cli.parameters import Command
 from harness.history.sentences import measured
 from harness.printing import echo, echo_json
-from harness.testing.background import ask
-from harness.testing.kept import found
+from harness.testing.launcher import ask
+from harness.testing.state_file import found
 
 
 @click.command(

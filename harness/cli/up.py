@@ -31,9 +31,9 @@ from harness.history.sentences import did
 from harness.nemesis import catalogue
 from harness.printing import Styled, echo, echo_data, echo_json
 from harness.spec import APPLICATION
-from harness.testing.background import describe, start
-from harness.testing.kept import Entry, usual_name
+from harness.testing.launcher import describe, start
 from harness.testing.options import spec_of
+from harness.testing.state_file import Entry, usual_name
 
 # Variables that a screen, or the log of a CI job, need not have; the URL may have a password.
 SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")

@@ -30,7 +30,7 @@ from harness.nemesis.protocol import Injected, Skipped
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.streams import stream
-from harness.testing.asked import asked
+from harness.testing.fault_syntax import asked
 
 STOP_S = 60.0
 LONGEST = 1 << 24  # bytes of a request

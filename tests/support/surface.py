@@ -57,9 +57,9 @@ TYPED_JSON = {
     "failed.json": "harness.results.listing.Entry",
     "selftest.jsonl": "harness.campaigns.selftest.Hunt",
     "bench.json": "harness.redis.bench.measure.Results",
-    "up --json": "harness.testing.attended.Described",
-    "fault --json": "harness.testing.attended.Begun",
-    "heal --json": "harness.testing.attended.Healed",
+    "up --json": "harness.testing.controller.Described",
+    "fault --json": "harness.testing.controller.Begun",
+    "heal --json": "harness.testing.controller.Healed",
 }
 IMPOSSIBLE_READ = """
 {:process 0, :type :invoke, :f :write, :value 1}
@@ -386,7 +386,7 @@ def today(root: Path = ROOT) -> Lines:
     from harness.checkers.isolation import LEVELS
     from harness.cli import cli
     from harness.serve.app import application
-    from harness.testing import control
+    from harness.testing import http_api
     from harness.violations import TYPES
 
     moved = [old.replace(":", ".") for old in (*MODULES, *NAMES)]
@@ -412,7 +412,7 @@ def today(root: Path = ROOT) -> Lines:
         "other JSON documents": _once(documents_in_json()),
         "output of commands": _once(printed()),
         "routes of harness serve": _once(routes(application(root, ()))),
-        "routes of harness up": _once(routes(control.application(mock.Mock(), "", print))),
+        "routes of harness up": _once(routes(http_api.application(mock.Mock(), "", print))),
         "exit codes": _once(f"{code} {what}" for what, code in codes.items()),
         "environment variables": _once(
             "".join(found) for path in sources for found in VARIABLE.findall(path.read_text())

@@ -22,8 +22,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
-from harness.testing.background import end
-from harness.testing.kept import Entry, Kept, boot, found
+from harness.testing.launcher import end
+from harness.testing.state_file import Entry, Kept, boot, found
 from tests.conftest import processes_of
 from tests.repository.test_docs import blocks
 from tests.support.conditions import wait_until
@@ -128,7 +128,7 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
     wait_until(lambda: not active_faults(variables), 0.1)
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
-    (process,) = [p for p in processes_of(nothing_left) if " harness.testing.keeper " in f"{p} "]
+    (process,) = [p for p in processes_of(nothing_left) if " harness.testing.daemon " in f"{p} "]
     keeper = int(process.split()[0])
     os.kill(keeper, signal.SIGSTOP)  # so that `down` still waits when it is interrupted
     try:
@@ -148,7 +148,7 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("part", "why"),
-    [("harness.testing.keeper", "its process was killed"),
+    [("harness.testing.daemon", "its process was killed"),
      ("harness.environments.proxy", "the fault proxy exited unexpectedly"),
      ("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip

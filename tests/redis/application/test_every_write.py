@@ -31,7 +31,7 @@ from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.running.resolving import workload_of
 from harness.spec import Spec
-from harness.testing.attended import Attended
+from harness.testing.controller import Attended
 from tests.conftest import server
 from tests.redis.application.write_examples import (
     DATABASES,

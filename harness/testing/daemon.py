@@ -36,11 +36,11 @@ from harness.redis.probes.recovery import await_recovery
 from harness.results import plan_run
 from harness.running.context import RunContext
 from harness.running.phases import RecordingWorkload, recording_phases
-from harness.testing.attended import Attended
-from harness.testing.background import Asked
-from harness.testing.control import application
-from harness.testing.kept import Entry, Kept, boot, of_the_killed
+from harness.testing.controller import Attended
+from harness.testing.http_api import application
+from harness.testing.launcher import Asked
 from harness.testing.server import in_words
+from harness.testing.state_file import Entry, Kept, boot, of_the_killed
 
 LOOPBACK = "127.0.0.1"
 READY_S = 60.0

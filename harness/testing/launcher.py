@@ -16,7 +16,7 @@ from harness import errors
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.inputs.search_path import python_command, with_users_path
 from harness.spec import Spec
-from harness.testing.kept import Entry, Kept, of_the_killed
+from harness.testing.state_file import Entry, Kept, of_the_killed
 
 ANSWER_S = 300.0  # the longest that a fault, or its end, may take
 
@@ -38,7 +38,7 @@ def start(
     `HarnessError`."""
     with entry.log.open("ab") as log:
         process = subprocess.Popen(
-            python_command("harness.testing.keeper"), stdin=subprocess.PIPE,
+            python_command("harness.testing.daemon"), stdin=subprocess.PIPE,
             stdout=subprocess.PIPE, stderr=log, text=True, encoding="utf-8",
             start_new_session=True, env=with_users_path(),
         )  # fmt: skip

@@ -14,9 +14,9 @@ from harness.errors import HarnessError
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, completed, fault_of, read
 from harness.running.context import RunContext
-from harness.testing.attended import Attended
+from harness.testing.controller import Attended
 from tests.support.exploration import seeds
-from tests.testing.test_asked import system
+from tests.testing.test_fault_syntax import system
 
 __all__ = ["system"]
 

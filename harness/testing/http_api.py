@@ -28,7 +28,7 @@ from starlette.routing import Route
 from harness.errors import HarnessError, UsageError
 from harness.inputs.code import place, said
 from harness.inputs.typed import seconds
-from harness.testing.attended import Attended
+from harness.testing.controller import Attended
 
 LONGEST = 1 << 16  # bytes of a request
 HOSTS = ["127.0.0.1", "localhost"]

@@ -14,7 +14,7 @@ from harness.nemesis.protocol import NoPrimary
 from harness.nemesis.system import System
 from harness.running.assembly import assemble
 from harness.spec import Spec
-from harness.testing.asked import asked
+from harness.testing.fault_syntax import asked
 
 
 @pytest.fixture

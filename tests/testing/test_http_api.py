@@ -8,8 +8,8 @@ import pytest
 from starlette.testclient import TestClient
 
 from harness.errors import EnvironmentFailed, UsageError
-from harness.testing.attended import Begun
-from harness.testing.control import LONGEST, application
+from harness.testing.controller import Begun
+from harness.testing.http_api import LONGEST, application
 
 TOKEN = "secret"
 

@@ -25,7 +25,7 @@ from harness.running.plan import LEAST_S
 from harness.running.record import record_of
 from harness.spec import NONE
 from harness.streams import stream
-from harness.testing.asked import asked
+from harness.testing.fault_syntax import asked
 
 SETTLE_S = 60.0
 T = TypeVar("T")
@@ -103,7 +103,7 @@ class Attended:
         return workload.variables(self._run) if isinstance(workload, RecordingWorkload) else {}
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> Begun:
-        """Inject a fault, see `harness.testing.asked`; `for_s`: heal it after that time."""
+        """Inject a fault, see `harness.testing.fault_syntax`; `for_s`: heal it after that time."""
         begun = await self._alone(self._inject(text, given, for_s))
         if for_s is not None:
             self._timers[begun.number] = asyncio.create_task(self._heal_after(begun.number, for_s))
