@@ -53,12 +53,14 @@ class Site(NamedTuple):
         spreads: The last argument may expand to any number of values.
         discarded: The call is a statement, so the script cannot see the reply.
         returned: The script returns the reply as it is.
+        unused: The reply is discarded, or stored where the script never reads it.
     """
 
     arguments: Sequence[Argument]
     spreads: bool
     discarded: bool
     returned: bool
+    unused: bool = False
 
 
 class Source(NamedTuple):
@@ -201,10 +203,7 @@ class _Tokens:
 
     def site(self, first: int, paren: int) -> Site:
         texts, end = self.texts, self.closing[paren]
-        commas = [
-            at for at in range(paren, end) if texts[at] == b"," and self._parents[at] == paren
-        ]
-        spans = [range(a + 1, b) for a, b in zip([paren, *commas], [*commas, end], strict=True)]
+        spans = self._elements(paren)
         last = texts[end - 1]
         # A call may also have a table or a string in place of parentheses.
         spreads = last in (b")", b"...") or (
@@ -218,7 +217,50 @@ class _Tokens:
         # With pcall, a script can see whether a command has failed.
         catches = b"pcall" in self._uses or b"xpcall" in self._uses
         returned = texts[first - 1] == b"return" and self._parents[first] < 0 and not texts[end + 1]
-        return Site([*map(self._argument, spans)], spreads, is_statement and not catches, returned)
+        unused = not catches and (is_statement or self._is_never_read(range(first, end + 1)))
+        arguments = [*map(self._argument, spans)]
+        return Site(arguments, spreads, is_statement and not catches, returned, unused)
+
+    def _elements(self, bracket: int) -> list[range]:
+        """Return the comma-separated expressions within a bracket."""
+        texts, end = self.texts, self.closing[bracket]
+        commas = [
+            at for at in range(bracket, end) if texts[at] == b"," and self._parents[at] == bracket
+        ]
+        return [range(a + 1, b) for a, b in zip([bracket, *commas], [*commas, end], strict=True)]
+
+    def _is_never_read(self, call: range) -> bool:
+        """Return whether a call is an element of `local t = {…}`, a list of calls, and the script
+        uses `t` only to read other elements, as in `t[1]` and `t[#t]`."""
+        texts, brace = self.texts, self._parents[call.start]
+        if brace < 3 or (texts[brace - 3], *texts[brace - 1 : brace + 1]) != (b"local", b"=", b"{"):
+            return False
+        name, elements = texts[brace - 2], self._elements(brace)
+        if call not in elements or not all(map(self._is_call, elements)):
+            return False
+        read = set()
+        for at in self._uses.get(name, ()):
+            if at == brace - 2 or texts[at - 3 : at + 2] == [name, b"[", b"#", name, b"]"]:
+                continue
+            end = self.closing[at + 1] if texts[at + 1] == b"[" else at
+            index = texts[at + 2 : end]
+            if not self._in_brackets(at) and texts[end + 1] in (b"=", b","):
+                return False  # an assignment may change the length
+            if index == [b"#", name] and b"setresp" not in texts:  # RESP3 has nil replies
+                read.add(len(elements))
+            elif len(index) == 1 and index[0].isdigit() and len(index[0]) < 10:
+                read.add(int(index[0]))
+            else:
+                return False
+        return texts[self.closing[brace] + 1] not in _OPERATORS and (
+            elements.index(call) + 1 not in read
+        )
+
+    def _is_call(self, span: range) -> bool:
+        """Return whether an expression consists of one call of a command."""
+        api, dot, function, paren = self.texts[span.start : span.start + 4]
+        is_call = api in _API and dot == b"." and function in _CALLS and paren == b"("
+        return is_call and self.closing[span.start + 3] == span.stop - 1
 
     def _argument(self, span: range) -> Argument:
         if len(span) == 1:

@@ -97,10 +97,10 @@ def is_determined(name: str, words: Any, keys: Sequence[bytes], state: State) ->
             return True
         return bool(value.order[0][0] == value.order[-1][0])
     # With STORE, ALPHA compares bytes and ignores the locale, and BY nosort sorts a set.
-    return name == "SORT" and len(keys) == 2 and not _reads_other_keys(words)
+    return name == "SORT" and len(keys) == 2 and not reads_other_keys(words)
 
 
-def _reads_other_keys(words: Any) -> bool:
+def reads_other_keys(words: Any) -> bool:
     """Return whether a SORT has a pattern that stands for other keys."""
     return any(
         str(option).upper() in ("BY", "GET") and "*" in str(pattern)

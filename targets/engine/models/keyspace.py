@@ -110,8 +110,7 @@ class Keyspace:
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # the commands of which some reply was not compared
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
-        # If this is a list, it receives the keys and results of the commands of partial scripts.
-        self.unchecked_results: list[tuple[Sequence[bytes], str | None]] | None = None
+        self.partial_scripts: list[Any] | None = None  # if a list, it receives each `PartialScript`
         self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
         self.lapsed = 0
         self.clustered = False

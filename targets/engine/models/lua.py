@@ -69,6 +69,14 @@ class Program(NamedTuple):
     function: bytes | None = None
 
 
+class Trace(NamedTuple):
+    """The commands of a call, the keys that they name, and the positions of shortened commands."""
+
+    commands: Sequence[Command]
+    keys: tuple[bytes, ...]
+    shortened: Sequence[int]
+
+
 class Interpretation(Call):
     """One interpretation of a program, which changes the keyspace.
 
@@ -108,15 +116,15 @@ class Interpretation(Call):
         self._failed, self._read_only = failed, command[0].upper().endswith(b"_RO")
         interpreter = _interpreter()
         script = _compiled(self._program, self.version)
-        interpreter.on_unspecified = self._stop
+        interpreter.on_unspecified = self._on_unspecified
         try:
             if script is None:
                 self._stop("a script that the model cannot run")
             else:
                 run = Run(self, interpreter, script)
                 self.reply = run.reply(*arguments(command), read_only=False)
-        except Error:  # perhaps only in this implementation of Lua
-            self._stop("an error in a script")
+        except Error as error:
+            self._on_error(error)
         finally:
             interpreter.on_unspecified = None
         if self.stopped is None and self._trace is not None:
@@ -156,16 +164,27 @@ class Interpretation(Call):
     def _stop(self, reason: str) -> None:
         self.stopped = self.stopped or reason
 
+    def _on_unspecified(self, what: str) -> None:
+        self._stop(what)
+
+    def _on_error(self, error: Error) -> None:
+        self._stop("an error in a script")  # perhaps only in this implementation of Lua
+
+    def _on_refusal(self, command: Command, site: Site) -> Error | None:
+        """Return the result of a command that the model lacks, or that the server may refuse."""
+        self._stop(f"{command[0].decode('latin-1').upper()} in a script")
+        return _STOPPED
+
     def run(self, command: Command) -> Any:
         """Execute a command of the script."""
         if self.stopped is not None:
             return _STOPPED
         number, command = _unmarked(command)
+        site = _UNKNOWN_SITE if number is None else self._source.sites[number]
         entry = find(self.table, command)
         keys = keys_named(entry, command)
         if entry is None or keys is None or entry.noscript or self._is_refused(entry, command):
-            self._stop(f"{command[0].decode('latin-1').upper()} in a script")
-            return _STOPPED
+            return self._on_refusal(command, site)
         if self._trace is not None:
             if not self._is_next_in_trace(command):
                 # MONITOR omits some commands without keys. It also omits a command that the server
@@ -177,7 +196,6 @@ class Interpretation(Call):
         self.executed.append(command)
         if number is not None:
             self._next_site = number + 1
-        site = _UNKNOWN_SITE if number is None else self._source.sites[number]
         return self._execute(entry, command, keys, site)
 
     def _is_refused(self, entry: CommandSpec[Any], command: Command) -> bool:

@@ -3,19 +3,63 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property, lru_cache
+from typing import Any
 
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.lua.static_analysis import analysed
-from targets.engine.models.keyspace import Keyspace
-from targets.engine.models.lua import keys_named
+from targets.engine.models.keyspace import Copy, Keyspace
+from targets.engine.models.lua import Program, Trace, keys_named
+from targets.engine.models.reproduction import reproduces
 from targets.engine.protocol import Context
 from targets.engine.table import find
 
 
-def predicted_results(
+class PartialScript:
+    """An executed call of a script that the model could not interpret to its end.
+
+    Attributes:
+        call: The command that called it.
+        results: The keys and the predicted result of each of its commands; None if not known.
+    """
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        value: Any,
+        program: Program | None,
+        trace: Trace | None,
+        before: Mapping[bytes, Copy],
+        *,
+        known: bool,
+    ) -> None:
+        """`value`: as in `Keyspace.execute`. `before`: the keys that it names, before it ran."""
+        self.call = value[0]
+        self._keyspace, self._value, self._known = keyspace, value, known
+        self._program, self._trace, self._before = program, trace, before
+        self.results: Sequence[tuple[Sequence[bytes], str | None]] = (
+            [*_predicted(self._scratch(), trace.commands, program and program.text, value[2])]
+            if trace
+            else [([*before, *keyspace.used], None)]
+        )
+
+    @cached_property
+    def is_reproducible(self) -> bool:
+        """Whether a correct server with the model's data could have run it exactly as recorded."""
+        program, trace = self._program, self._trace
+        if program is None or trace is None or trace.shortened:
+            return False
+        return reproduces(self._scratch, program, trace.commands, self._value, known=self._known)
+
+    def _scratch(self) -> Keyspace:
+        scratch = Keyspace(self._keyspace.state.version, self._keyspace.slack_ms)
+        scratch.put_back(self._before)
+        return scratch
+
+
+def _predicted(
     scratch: Keyspace, commands: Sequence[Command], text: bytes | None, time_ms: int
 ) -> Iterator[tuple[Sequence[bytes], str | None]]:
     """Yield the keys and the result of each command; the result is None if it is not known.
@@ -23,10 +67,10 @@ def predicted_results(
     Args:
         scratch: A copy of the keys before the script. The commands change it.
         commands: The script's trace.
-        text: Its source, which shows the results that it discards; None if it was not recorded.
+        text: Its source, which shows the results that it does not use; None if it was not recorded.
         time_ms: When it was called.
     """
-    discarded = frozenset() if text is None else _discarded(text)
+    unused = frozenset() if text is None else _unused(text)
     for command in commands:
         keys = keys_named(find(scratch.commands, command), command)
         if not keys:
@@ -36,22 +80,22 @@ def predicted_results(
         is_known = scratch.unknown.isdisjoint(keys) and not isinstance(reply, BadSyntax)
         if not is_known:
             scratch.forget(keys)
-        if command[0].upper() in discarded and not (is_known and isinstance(reply, Error)):
+        if command[0].upper() in unused and not (is_known and isinstance(reply, Error)):
             yield keys, ""
         else:
             yield keys, repr(reply) if is_known else None
 
 
 @lru_cache(1000)
-def _discarded(text: bytes) -> frozenset[bytes]:
-    """Return the commands whose results a script cannot see at any call site."""
+def _unused(text: bytes) -> frozenset[bytes]:
+    """Return the commands whose results a script does not use at any call site."""
     source = analysed(text)
     unused: set[bytes] = set()
     used: set[bytes] = set()
     for site in source.sites:
         name = site.arguments[0]
         if isinstance(name, bytes):
-            (unused if site.discarded else used).add(name.upper())
-        elif not site.discarded:
+            (unused if site.unused else used).add(name.upper())
+        elif not site.unused:
             return frozenset()
     return frozenset(unused - used if source.complete else ())

@@ -9,7 +9,7 @@ rest can write becomes unknown.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
@@ -23,9 +23,9 @@ from harness.history.script_events import (
 from harness.redis.resp import Command
 from targets.engine.lua.static_analysis import analysed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
-from targets.engine.models.lua import Interpretation, Program, Table, keys_named, writable
+from targets.engine.models.lua import Interpretation, Program, Table, Trace, keys_named, writable
 from targets.engine.models.replies import as_today, is_error
-from targets.engine.models.script_results import predicted_results
+from targets.engine.models.script_results import PartialScript
 from targets.engine.models.transfers import TRANSFERRING, Transfers
 from targets.engine.table import find
 from targets.engine.values import Hash
@@ -40,14 +40,6 @@ _REFUSED: Final = frozenset(
 )  # fmt: skip
 _DELETED: Final = b"deleted"  # in place of a library's SHA-1
 _OTHERS: Final = b"*"  # in place of a name: the libraries that are not listed
-
-
-class Trace(NamedTuple):
-    """The commands of a call, the keys that they name, and the positions of shortened commands."""
-
-    commands: Sequence[Command]
-    keys: tuple[bytes, ...]
-    shortened: Sequence[int]
 
 
 class Programs:
@@ -128,7 +120,7 @@ class ScriptedKeyspace(Keyspace):
         if declared is None or self._was_refused(command, seen, trace, program):
             return True
         self._named = declared if trace is None else trace.keys
-        before = None if self.unchecked_results is None else self._copy_of(self._named)
+        before = {} if self.partial_scripts is None else {k: self.copy(k) for k in self._named}
         done = None
         if program is not None and not (trace and trace.shortened):
             done = Interpretation(self, program, trace and trace.commands, times, self.note_use)
@@ -140,11 +132,9 @@ class ScriptedKeyspace(Keyspace):
         self.script_runs[words, times] = ScriptRun(executed, is_partial)
         if done and self._contradicts(done, words, seen, known, traced=trace is not None):
             return False
-        if is_partial and before is not None and self.unchecked_results is not None:
-            self.unchecked_results += (
-                predicted_results(before, trace.commands, program and program.text, times[0])
-                if trace
-                else [([*declared, *self.used], None)]
+        if is_partial and self.partial_scripts is not None:
+            self.partial_scripts.append(
+                PartialScript(self, (words, seen, *times), program, trace, before, known=known)
             )
         if trace is not None:
             self._apply_trace(trace, len(done.executed) if done else 0, times)
@@ -176,11 +166,6 @@ class ScriptedKeyspace(Keyspace):
             keys = writable(analysed(program.text), 0, self.programs.table, declared)
             self._give_up(keys, AMBIGUOUS_ERROR)
         return True
-
-    def _copy_of(self, keys: Iterable[bytes]) -> Keyspace:
-        copy = Keyspace(self.state.version, self.slack_ms)
-        copy.put_back({key: self.copy(key) for key in keys})
-        return copy
 
     def _contradicts(
         self, done: Interpretation, words: Any, seen: Any, known: bool, *, traced: bool

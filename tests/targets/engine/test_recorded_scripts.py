@@ -184,3 +184,24 @@ def test_the_source_limits_the_keys_that_a_script_may_write(text, keys):
 )
 def test_a_reply_is_discarded_only_if_the_call_is_a_statement(text, discarded):
     assert [site.discarded for site in analysed(text.encode()).sites] == discarded
+
+
+@pytest.mark.parametrize(
+    ("rest", "unused"),
+    [
+        ("return 1", [True, True]),
+        ("return r[1]", [False, True]),
+        ("return type(r[#r])", [True, False]),
+        ("return {r[2], r[1]}", [False, False]),
+        ("return r", [False, False]),
+        ("local i = 1 return r[i]", [False, False]),
+        ("return r[#r - 1]", [False, False]),
+        ("r[2] = nil return r[#r]", [False, False]),
+        ("redis.setresp(3) return r[#r]", [False, False]),
+        ("return pcall(f)", [False, False]),
+        (".. other", [False, False]),
+    ],
+)
+def test_a_reply_in_a_table_is_unused_only_if_no_index_can_reach_it(rest, unused):
+    text = "local r = {redis.call('GET', 'a'), redis.pcall('GET', 'b')} " + rest
+    assert [site.unused for site in analysed(text.encode()).sites] == unused

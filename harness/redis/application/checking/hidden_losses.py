@@ -7,7 +7,8 @@ evidence can then be replaced, moved, deleted or left to expire.
 So the loss of each write at risk is simulated: after the fault, its keys revert to their values
 before the write, and the later operations are executed on them. The loss is *hidden* if such a
 script gets another result and no reply contradicts it. That needs no list of reading or replacing
-commands, and covers every command that the model knows.
+commands, and covers every command that the model knows. A script hides nothing if its trace and
+its reply can be reproduced from the data without the loss.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import msgspec
 from harness.checkers.durability.write_risk import RiskWindow
 from harness.redis.application.checking.effects import ADDING
 from harness.redis.application.checking.execution import tried
-from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.model import Keyspace, PartialScript, ServerModel
 from harness.redis.application.checking.operations import Done
 
 # The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
@@ -30,7 +31,6 @@ STEPS_PER_OPERATION: Final = 2
 _PRESERVING: Final = frozenset({b"LPUSH", b"RPUSH", *map(str.encode, ADDING)})
 _TTL_UNITS_MS: Final = {b"EXPIRE": 1000, b"PEXPIRE": 1}
 Commands = Callable[[Done], Iterable[Sequence[bytes]]]
-Results = Sequence[tuple[Sequence[bytes], str | None]]
 
 
 class _Loss(msgspec.Struct, eq=False):
@@ -53,7 +53,7 @@ class _Step(msgspec.Struct):
     op: Done
     before: dict[bytes, Any]
     after: dict[bytes, Any]
-    results: Results
+    scripts: Sequence[PartialScript]
     is_explained: bool
 
 
@@ -134,13 +134,13 @@ class _Simulation:
                     self._update(loss, dict(loss.values), current, position - 1)
         losses = {loss: None for key in keys for loss in self._active.get(key, ())}
         before = {key: keyspace.copy(key) for key in keys} if losses or windows else {}
-        keyspace.unchecked_results = [] if losses else None
+        keyspace.partial_scripts = [] if losses else None
         is_explained = tried(keyspace, op)
         if not is_explained:
             keyspace.forget(keys)
         if losses:
             after = {key: keyspace.copy(key) for key in keys}
-            step = _Step(op, before, after, keyspace.unchecked_results or (), is_explained)
+            step = _Step(op, before, after, keyspace.partial_scripts or (), is_explained)
             for loss in losses:
                 self._follow(loss, step, position)
         for window in windows:
@@ -155,8 +155,8 @@ class _Simulation:
             return
         op, scratch = step.op, self._model.keyspace()
         scratch.put_back({key: loss.values.get(key, copy) for key, copy in step.before.items()})
-        results: list[tuple[Sequence[bytes], str | None]] = []
-        scratch.unchecked_results = results
+        scripts: list[PartialScript] = []
+        scratch.partial_scripts = scripts
         # An operation that the fault could have lost too, or that has no reply, proves nothing.
         is_optional = not op.known or contains(loss.window, op)
         if not tried(scratch, op):
@@ -166,9 +166,7 @@ class _Simulation:
                 self._end(loss, is_hidden=False)
                 return
             scratch.forget(step.before)
-        if results != list(step.results) or any(
-            result is None and not loss.values.keys().isdisjoint(keys) for keys, result in results
-        ):
+        if _may_be_seen(loss, step, scripts):
             loss.seen = True
             self._seen.add(loss)
         elif is_optional:
@@ -222,6 +220,27 @@ class _Simulation:
             self._active.get(key, {}).pop(loss, None)
         if is_hidden:
             self._hidden[loss.write] = loss.write.keys or frozenset(loss.values)
+
+
+def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -> bool:
+    """Return whether a loss may have changed what a script did, unnoticed by the model.
+
+    Args:
+        loss: The loss.
+        step: The operation without the loss.
+        with_loss: Its partly interpreted scripts when it is executed with the loss.
+    """
+    for script in step.scripts if step.is_explained else (*step.scripts, *with_loss):
+        expected, actual = (
+            [result for each in scripts if each.call == script.call for result in each.results]
+            for scripts in (step.scripts, with_loss)
+        )
+        differs = actual != expected or any(
+            result is None and not loss.values.keys().isdisjoint(keys) for keys, result in actual
+        )
+        if differs and not (step.is_explained and script.is_reproducible):
+            return True
+    return False
 
 
 def contains(window: RiskWindow, op: Done) -> bool:

@@ -8,6 +8,23 @@ from typing import Any, Protocol
 from harness.models.base import Model
 
 
+class PartialScript(Protocol):
+    """An executed call of a script that the model could not interpret to its end.
+
+    Attributes:
+        call: The command that called it.
+        results: The keys and the predicted result of each of its commands; None if not known.
+    """
+
+    call: Hashable
+    results: Sequence[tuple[Sequence[bytes], str | None]]
+
+    @property
+    def is_reproducible(self) -> bool:
+        """Whether a correct server with the model's data could have run it exactly as recorded."""
+        ...
+
+
 class Keyspace(Protocol):
     """The keys of a database as far as operations tell, changed in place.
 
@@ -29,8 +46,7 @@ class Keyspace(Protocol):
     unbounded: bool
     skipped: set[str]  # the commands of which some reply was not compared
     script_runs: dict[Any, Any]  # (commands, is_partial), by a call's arguments and times
-    # If this is a list, it receives the keys and results of the commands of partial scripts.
-    unchecked_results: list[tuple[Sequence[bytes], str | None]] | None
+    partial_scripts: list[PartialScript] | None  # if a list, it receives the executed ones
     expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
     @property

@@ -128,6 +128,42 @@ def test_a_write_is_checked_if_its_loss_shows_or_nothing_reads_it(
     assert verdict(run(tmp_path / "lost", *writes, later, lost=True)) is not shows_loss
 
 
+@pytest.mark.parametrize(
+    ("writes", "later"),
+    [
+        *HIDING,
+        (STRING, [script("local t = $('TIME') $('SET', 'k', $('GET', 'k') .. ' ' .. t[2])")]),
+        (STRING, [script("local t = $('TIME') return {t[1] * 1e6 + t[2], $('GETDEL', 'k')}")]),
+        (HASH, [script("return cjson.encode($('HGETALL', 'k'))"), ("DEL", "k")]),
+        (STRING, [script("T; return redis.error_reply('E' .. $('GETDEL', 'k') .. ' text')")]),
+        (STRING, [script("redis.pcall('LLEN', 'k') return $('GETDEL', 'k')")]),
+    ],
+)
+def test_a_script_that_can_be_reproduced_without_the_loss_hides_nothing(tmp_path, writes, later):
+    assert verdict(run(tmp_path / "kept", *writes, later, lost=False)) is True
+    assert verdict(run(tmp_path / "lost", *writes, later, lost=True)) == UNKNOWN
+
+
+UNKNOWN_J = [("SADD", "j", 1, 2), ("EVAL", "redis.call('SPOP', KEYS[1])", 1, "j")]
+
+
+@pytest.mark.parametrize(
+    ("ending", "expected"),
+    [
+        ("return r[1]", (True, True)),
+        ("return r[2]", (True, UNKNOWN)),
+        ("return r[3]", (True, True)),
+        # With the loss, this returns what it would without the loss if `j` were absent.
+        ("return r[2] + r[3]", (UNKNOWN, UNKNOWN)),
+    ],
+)
+def test_a_script_is_reproduced_only_if_it_uses_no_unknown_result(tmp_path, ending, expected):
+    call = script(f"local r = {{$('TIME'), $('GETDEL', 'k'), $('SCARD', 'j')}} {ending}")
+    for lost in (False, True):
+        found = run(tmp_path / str(lost), [*STRING[0], *UNKNOWN_J], STRING[1], [call], lost=lost)
+        assert verdict(found) == expected[lost]
+
+
 def test_losses_beyond_the_budget_count_as_hidden_but_counters_need_none(tmp_path, monkeypatch):
     monkeypatch.setattr(hidden_losses, "MAX_STEPS", 0)
     monkeypatch.setattr(hidden_losses, "STEPS_PER_OPERATION", 0)

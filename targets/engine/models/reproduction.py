@@ -1,0 +1,134 @@
+"""Reproduces a traced script with possible values for the results that the server chooses.
+
+The interpretation of a script stops at the first result that the data does not determine, because a
+wrong guess would be a false positive. Here the script continues with a value that a correct server
+could have returned: a time during the call, some order of a set, the engine's reply to any command.
+If it then issues exactly the traced commands and returns the recorded reply, the model's data
+explains everything that it did. A failure proves nothing, and no guess changes the model's keys.
+"""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Callable, Iterator, Sequence
+from decimal import Decimal
+from itertools import islice
+from typing import Any, Final
+
+from harness.redis.resp import BadSyntax, Command, Error
+from targets.engine.execution import Call
+from targets.engine.lua.static_analysis import Site
+from targets.engine.models.choices import reads_other_keys
+from targets.engine.models.keyspace import Keyspace, decoded
+from targets.engine.models.lua import Interpretation, Program
+from targets.engine.models.replies import is_error
+from targets.engine.table import CommandSpec
+from targets.engine.words import encoded
+
+MAX_TIMES: Final = 4  # values of TIME that are tried for one call
+_SECOND_US: Final = 1_000_000
+_NUMBER: Final = re.compile(r"\d{1,20}(?:\.\d{1,20})?(?:e\+\d\d)?")
+_REFUSED: Final = Error("ERR the server has refused the command")
+
+
+def reproduces(
+    scratch: Callable[[], Keyspace],
+    program: Program,
+    trace: Sequence[Command],
+    value: Any,
+    *,
+    known: bool,
+) -> bool:
+    """Return whether a script can issue the commands of its trace and return its recorded reply.
+
+    Args:
+        scratch: Returns a new copy of the keys before the script.
+        program: The script.
+        trace: The commands that it executed.
+        value: The call, its reply, and the Unix times in ms of the request and the reply.
+        known: Whether the reply was recorded.
+    """
+    words, seen, called, returned = value
+    keyspace = scratch()
+    earliest_us = (called - keyspace.slack_ms) * 1000
+    latest_us = ((returned or called) + keyspace.slack_ms + 1) * 1000
+    shown = _times_in(repr((trace, seen)), range(earliest_us, latest_us))
+    for time_us in islice(dict.fromkeys([called * 1000, *shown]), MAX_TIMES):
+        run = _Reproduction(keyspace, program, trace, (called, returned), lambda keys: None)
+        run.time_us, run.context.rng = time_us, random.Random(0)
+        run.interpret(encoded(words), failed=is_error(seen))
+        is_complete = run.stopped is None and not run.diverged
+        if is_complete and (not known or keyspace.shown(words, run.reply) == seen):
+            return True
+        if not run.has_read_time:
+            break
+        keyspace = scratch()
+    return False
+
+
+def _times_in(text: str, interval_us: range) -> Iterator[int]:
+    """Yield the times within an interval that the numbers in a text can stand for: Unix times in
+    seconds, milliseconds or microseconds, and the microseconds within a second."""
+    first, last = interval_us[0], interval_us[-1]
+    for number in map(Decimal, _NUMBER.findall(text)):
+        times = [int(number * unit_us) for unit_us in (1, 1000, _SECOND_US)]
+        if number < _SECOND_US:
+            times += [end - end % _SECOND_US + int(number) for end in (first, last)]
+        yield from (time for time in times if time in interval_us)
+
+
+class _Reproduction(Interpretation):
+    """An interpretation that stops only where the model knows no possible result.
+
+    Attributes:
+        time_us: The Unix time that TIME returns.
+    """
+
+    time_us = 0
+    has_read_time = False
+
+    def _on_unspecified(self, what: str) -> None:
+        """Continue with the choice of this implementation of Lua."""
+
+    def _on_error(self, error: Error) -> None:
+        self.reply = error
+
+    def _on_refusal(self, command: Command, site: Site) -> Error | None:
+        if not self._is_next_in_trace(command):
+            return _REFUSED
+        self.executed.append(command)
+        self._keyspace.forget(command[1:])  # any argument may be a key that it writes
+        self._without_result(command, site)
+        return None
+
+    def _without_result(self, command: Command, site: Site) -> None:
+        """Continue after a command with an unknown result only if the script does not use it."""
+        if not (site.unused and self._source.complete):
+            self._stop(f"{command[0].decode('latin-1').upper()} in a script")
+
+    def _execute(
+        self, entry: CommandSpec[Any], command: Command, keys: Sequence[bytes], site: Site
+    ) -> Any:
+        keyspace, name = self._keyspace, entry.name
+        if name == "TIME":
+            self.has_read_time = True
+            return [b"%d" % part for part in divmod(self.time_us, _SECOND_US)]
+        if self._is_determined(name, command, keys):
+            reply = Call.run(self, command)
+            if not isinstance(reply, Error):
+                return reply
+        is_possible = bool(keys) and keyspace.unknown.isdisjoint(keys)
+        before = {key: keyspace.copy(key) for key in keys}
+        reply = Call.run(self, command)
+        keyspace.put_back(before)
+        keyspace.apply(command, self._times)
+        # A guess about an effect, as of SPOP, could contradict what later commands show.
+        if entry.write and not keyspace.unknown.isdisjoint(keys):
+            is_possible = False
+        if name.startswith("SORT") and reads_other_keys(decoded(command)):
+            is_possible = False
+        if is_possible and not isinstance(reply, BadSyntax):
+            return reply
+        self._without_result(command, site)
+        return None
