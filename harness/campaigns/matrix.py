@@ -1,35 +1,49 @@
-"""What a matrix combines, and how far it has come: `matrix.json` in its folder.
+"""`harness matrix`: one run for each combination of targets, workloads, faults and seeds.
 
-An interrupted matrix goes on from this file alone, so it holds what was asked, not only what is
-done. A run is done when it has a verdict. One that was interrupted, or could not start, is tried
-again; what it left stays beside the new one.
+Each cell is a `harness run` in a new process. A cell is complete when it has a verdict. `--resume`
+repeats the cells that were interrupted or could not start, and leaves their old folders in place.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+import json
+import os
+import signal
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
+from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.journal import StateFile
+from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import counted
-from harness.inputs.files import read_toml, to_utf8
+from harness.inputs.code import said
+from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
 from harness.results import Run, write_json
-from harness.results.listing import Entry
+from harness.results.listing import FAILED, Entry
 from harness.spec import WORKLOAD, directory_name
+from harness.verdicts import CRASH, WITHOUT_VERDICT
 
-FILE: Final = "matrix.json"
 FORMAT: Final = 1
 Names = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
 
 
 class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What is combined with what. `seeds`: how many, from `seed` on. `options`: of `harness run`,
-    as words of its command line, the same for all runs. `workloads`: an empty one is the usual."""
+    """The values to combine.
+
+    Attributes:
+        workloads: An empty name stands for the default workload.
+        seeds: The number of consecutive seeds, starting at `seed`.
+        options: Arguments of `harness run` that apply to every run.
+    """
 
     targets: Names = ("redis",)
     workloads: Names = ("",)
@@ -39,14 +53,14 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     options: tuple[str, ...] = ()
 
     def cells(self) -> Iterator[Cell]:
-        combined = itertools.product(
+        combinations = itertools.product(
             self.targets, self.workloads, self.nemeses, range(self.seed, self.seed + self.seeds)
         )
-        return (Cell(*each, options=self.options) for each in combined)
+        return (Cell(*each, options=self.options) for each in combinations)
 
 
 class Cell(NamedTuple):
-    """A run of a matrix."""
+    """One run of a matrix."""
 
     target: str
     workload: str
@@ -58,8 +72,8 @@ class Cell(NamedTuple):
     def name(self) -> str:
         return directory_name(self.target, self.workload or WORKLOAD, self.nemesis)
 
-    def failed(self, why: str) -> Entry:
-        """Return the line of a run that has no verdict."""
+    def error_entry(self, why: str) -> Entry:
+        """Return the entry in `failed.json` of a run without a verdict."""
         return Entry(
             path="", test=self.name, target=self.target, version="",
             workload=self.workload or WORKLOAD, nemesis=self.nemesis, seed=self.seed, started="",
@@ -74,12 +88,60 @@ class Cell(NamedTuple):
         )  # fmt: skip
 
 
+class CellResult(NamedTuple):
+    """How the run of a cell ended.
+
+    Attributes:
+        path: The run's folder, relative to the matrix's; None if the run has no verdict.
+        error: Why the run has no verdict.
+    """
+
+    exit_code: int
+    path: str | None
+    error: str = ""
+
+
+class MatrixState(msgspec.Struct, kw_only=True):
+    """The content of `matrix.json`.
+
+    Attributes:
+        runs: The `CellResult.path` of each cell, in the order of `cells`.
+    """
+
+    format: int = FORMAT
+    matrices: list[Matrix]
+    runs: list[str | None]
+
+    @classmethod
+    def new(cls, matrices: list[Matrix]) -> MatrixState:
+        return cls(matrices=matrices, runs=[None for matrix in matrices for _ in matrix.cells()])
+
+    @property
+    def cells(self) -> list[Cell]:
+        return [cell for matrix in self.matrices for cell in matrix.cells()]
+
+    def completed(self, folder: Path) -> dict[int, Run]:
+        """Return the runs whose verdict is still on disk, by the index of their cell."""
+        runs = {i: Run(folder / path) for i, path in enumerate(self.runs) if path is not None}
+        return {index: run for index, run in runs.items() if run.results.exists()}
+
+
+STATE: Final = StateFile(
+    command="matrix",
+    content=MatrixState,
+    format=FORMAT,
+    unreadable="cannot read matrix.json: {}",
+    malformed="matrix.json does not describe a matrix: {}",
+    too_new="written by a later version of harness (format {}): update harness",
+)
+
+
 class _File(msgspec.Struct, forbid_unknown_fields=True):
     matrix: Annotated[list[Matrix], msgspec.Meta(min_length=1)]
 
 
 def read_matrix(path: Path) -> list[Matrix]:
-    """Read matrices from a TOML file: a table `[[matrix]]` for each. Raises `UsageError`."""
+    """Read the `[[matrix]]` tables of a TOML file. Raises `UsageError`."""
     tables = read_toml(path, "--file")
     try:
         return msgspec.convert(tables, _File).matrix
@@ -87,55 +149,64 @@ def read_matrix(path: Path) -> list[Matrix]:
         raise UsageError(f"--file {path}: {e}") from e
 
 
-class Progress(msgspec.Struct, kw_only=True):
-    """The content of `matrix.json`. `runs`: the folder of each cell, in the order of `cells`, below
-    that of the matrix; None without a verdict."""
-
-    format: int = FORMAT
-    matrices: list[Matrix]
-    runs: list[str | None]
-
-    @classmethod
-    def new(cls, matrices: list[Matrix]) -> Progress:
-        return cls(matrices=matrices, runs=[None for matrix in matrices for _ in matrix.cells()])
-
-    @property
-    def cells(self) -> list[Cell]:
-        return [cell for matrix in self.matrices for cell in matrix.cells()]
-
-    def write(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        write_json(folder / FILE, self)
-
-    def finished(self, folder: Path) -> Iterator[tuple[int, Run]]:
-        """Yield the cells, by their places, whose runs are there with a verdict."""
-        for place, path in enumerate(self.runs):
-            if path is not None and (run := Run(folder / path)).results.exists():
-                yield place, run
+def read_state(folder: Path) -> MatrixState:
+    """Return the state of a matrix to resume. Raises `UsageError`."""
+    state = STATE.read(folder)
+    if len(state.runs) != len(state.cells):
+        raise UsageError(
+            f"--resume {folder}: {STATE.name} is damaged: it lists "
+            f"{counted(len(state.runs), 'run')} for {counted(len(state.cells), 'combination')}, "
+            "but must have one entry for each"
+        )
+    return state
 
 
-def unfinished(given: str, results: Path) -> tuple[Path, Progress]:
-    """Return a matrix to go on with, and its folder. `given`: that folder, or "" for the newest one
-    in `results`. Raises `UsageError`."""
-    begun = sorted((results / "matrix").glob(f"*/{FILE}"))
-    if not given and not begun:
-        raise UsageError(f"--resume: no matrix found in {results / 'matrix'}")
-    folder = Path(given) if given else begun[-1].parent
-    path = folder / FILE
+def run_matrix(
+    state: MatrixState, folder: Path, executor: Executor, on_start: Callable[[int], None]
+) -> Iterator[tuple[int, CellResult]]:
+    """Run the cells that have no verdict yet. Yield the index and the result of each cell after it
+    has been stored. `on_start` receives the index of a cell when its run starts."""
+    cells, completed = state.cells, state.completed(folder)
+    STATE.write(folder, state)
+    errors: list[Entry] = []
+    (folder / FAILED).unlink(missing_ok=True)  # those cells are about to be repeated
+    # With a fixed capacity, a lost scheduler fails each cell, and the overview is still written.
+    capacity = executor.capacity()
+    executor = replace(executor, capacity=lambda: capacity)
+    if executor.is_remote:
+        jobs = (Job(i, partial(collect_files, _run_cell, cell)) for i, cell in enumerate(cells))
+    else:
+        jobs = (Job(i, partial(_run_cell, cell, folder)) for i, cell in enumerate(cells))
+    for index, future in execute(jobs, executor, completed=completed, on_start=on_start):
+        result = _download(future, folder) if executor.is_remote else future.result()
+        if result.path is None:
+            errors.append(cells[index].error_entry(result.error))
+            write_json(folder / FAILED, errors)
+        else:
+            state.runs[index] = result.path
+            STATE.write(folder, state)
+        yield index, result
+
+
+def _run_cell(cell: Cell, folder: Path) -> CellResult:
+    # The matrix writes the summary of a GitHub job itself.
+    code, stdout, stderr = run_process(cell.argv(folder), {**os.environ, "GITHUB_STEP_SUMMARY": ""})
     try:
-        found = msgspec.json.decode(to_utf8(path.read_bytes()), type=Progress)
-    except OSError as e:
-        raise UsageError(f"--resume {folder}: cannot read {FILE}: {e.strerror}") from e
-    except (msgspec.MsgspecError, UnicodeError) as e:
-        raise UsageError(f"--resume {folder}: {FILE} does not describe a matrix: {e}") from e
-    if found.format > FORMAT:
-        raise UsageError(
-            f"--resume {folder}: written by a later version of harness (format {found.format}): "
-            "update harness"
-        )
-    if len(found.runs) != len(found.cells):
-        raise UsageError(
-            f"--resume {folder}: {FILE} is damaged: it lists {counted(len(found.runs), 'run')} "
-            f"for {counted(len(found.cells), 'combination')}, but must have one entry for each"
-        )
-    return folder.resolve(), found
+        report = Path(json.loads(stdout)["report"])
+    except (ValueError, KeyError):
+        if code < 0:
+            return CellResult(CRASH, None, f"the run was killed by {signal.Signals(-code).name}")
+        last = stderr.strip().splitlines()[-1:] or ["the run exited without any output"]
+        code = code if code in WITHOUT_VERDICT else CRASH
+        return CellResult(code, None, last[0].removeprefix("harness: "))
+    return CellResult(code, str(report.parent.relative_to(folder)))
+
+
+def _download(future: Future[tuple[CellResult, bytes]], folder: Path) -> CellResult:
+    """Return the result of a remote cell, and extract its files into the matrix's folder."""
+    try:
+        result, files = future.result()
+    except Exception as e:  # for example, the run has killed every worker that tried it
+        return CellResult(CRASH, None, said(e))
+    unpack(files, folder)
+    return result

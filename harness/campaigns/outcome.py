@@ -1,4 +1,4 @@
-"""One run of a hunt, and its outcome: what it violated, and where it has been."""
+"""Executes one run of a hunt or self-test, and summarizes it as an `Outcome`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from harness.spec import Spec
 from harness.verdicts import UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 
-PASSWORD = "HARNESS_PASSWORD"  # of the servers, in the environment: no specification has it
+PASSWORD = "HARNESS_PASSWORD"  # passes the password to workers, since a `Spec` never has it
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,11 +44,19 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The outcome of a run. `violations`: the claim and the kind of each, the worst first, without
-    those of claims that the target breaks by design. `reached`: points, see `harness.points`.
-    `cpu_s`: of the run and its judgement. `folder`: that of its files. `error`: what ended the run
-    without a verdict. `bug_hits`: how often the deliberate bug had an effect, None without one.
-    `crashed`: a process ended by itself. `signatures`: the `violations` with their ids."""
+    """The summary of a run.
+
+    Attributes:
+        violations: The check and the kind of each violation, the most severe first. Checks that the
+            target fails by design are omitted.
+        signatures: The same violations, with their ids and causes.
+        reached: The coverage marks that the run reached; see `harness.points`.
+        cpu_s: The CPU time of the run and its checks.
+        folder: The run's folder, on the worker.
+        error: The error that ended the run without a verdict.
+        bug_hits: How often the deliberate bug was triggered; None without a bug.
+        crashed: Whether a process exited unexpectedly.
+    """
 
     spec: Spec
     verdict: Valid
@@ -64,21 +72,21 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def signature(self) -> Signature:
-        """That of the most severe violation; there must be one."""
+        """The signature of the most severe violation. The run must have a violation."""
         claim, kind = self.violations[0]
         return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
 
 
 def run_one(spec: Spec, folder: Path) -> Outcome:
-    """Run and judge a spec in a new folder. Raises `UsageError` for one that can't be run."""
+    """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec."""
     run, began = Run(folder), time.process_time()
     with listening() as reached:
         try:
             pipeline.execute(spec, run, password=os.environ.get(PASSWORD))
-            outcome = told(pipeline.judge(run))
+            outcome = outcome_of(pipeline.judge(run))
         except UsageError:
             raise
-        except HarnessError as e:  # as when the target does not start
+        except HarnessError as e:  # for example, the target does not start
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
     return msgspec.structs.replace(
         outcome, spec=spec, reached=sorted(reached), folder=str(folder),
@@ -86,8 +94,8 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
     )  # fmt: skip
 
 
-def told(judged: Judged) -> Outcome:
-    """Return what the verdict on a run tells."""
+def outcome_of(judged: Judged) -> Outcome:
+    """Summarize a checked run."""
     results, record = judged.results, judged.record
     hunting = hunting_of(record.spec.target, record.spec.program)
     elected = results.tested is not None and results.tested.failovers

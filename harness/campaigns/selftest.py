@@ -1,7 +1,7 @@
-"""Hunts deliberate bugs of a target, to measure what the harness finds.
+"""`harness selftest`: measures the harness by fuzzing for the deliberate bugs of a target.
 
-Each bug is hunted as `harness hunt` hunts what nobody knows: with runs that `hunt.generator`
-draws, which are made for none of them.
+Each job searches for one bug. It generates the same runs as `harness hunt` does, so no run is
+tailored to the bug.
 """
 
 from __future__ import annotations
@@ -10,29 +10,49 @@ import shutil
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.away import packed, unpack
-from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.journal import append_entry, read_entries
 from harness.campaigns.outcome import Outcome, run_one
-from harness.campaigns.workers import Workers, each
+from harness.campaigns.workers import collect_files, isolated, unpack
 from harness.db import bugs_of
 from harness.errors import UsageError
 from harness.results import plan_run
 from harness.verdicts import UNKNOWN
 
-NO_BUG = "none"  # the target as it is
+LOG = "selftest.jsonl"
+NO_BUG = "none"  # the unmodified target
 
 
-class Hunt(msgspec.Struct, frozen=True, kw_only=True):
-    """The outcome of the hunt for a bug. `claims`: those that were invalid in the run that found
-    it, and `command` repeats that run. `runs`, `cpu_s`: until then, or in all. `unknown`: runs
-    without a verdict; `error`: the last one that ended a run. `hits`: how often the bug had an
-    effect in the code, in all runs. `accused`: a run was invalid in which it had none, or is
-    so without the bug, too: something else is wrong, which also ends the hunt."""
+class Search(msgspec.Struct, frozen=True):
+    """The search for one bug. `budget_s` is CPU time."""
+
+    target: str
+    bug: str
+    seed: int
+    budget_s: float
+
+
+class SearchResult(msgspec.Struct, kw_only=True):
+    """A line of `selftest.jsonl`.
+
+    Attributes:
+        claims: The checks that failed in the last run.
+        command: Repeats the last run, if it failed.
+        runs: The number of runs.
+        unknown: The number of runs with an unknown verdict.
+        error: The most recent error that ended a run.
+        hits: How often the bug was triggered, in all runs.
+        cpu_s: The CPU time of the search.
+        accused: The last run failed for another reason: the bug was not triggered, or the run also
+            fails without it. This ends the search, too.
+    """
 
     bug: str
     found: bool
@@ -46,94 +66,83 @@ class Hunt(msgspec.Struct, frozen=True, kw_only=True):
     accused: bool = False
 
 
-class Task(msgspec.Struct, frozen=True):
-    """`budget_s`: of CPU time."""
-
-    target: str
-    bug: str
-    seed: int
-    budget_s: float
-    folder: Path
-
-
-def chosen(target: str, wanted: Sequence[str] = ()) -> list[str]:
-    """Return the names of a target's bugs, and `NO_BUG`, or those that are wanted. Raises
-    `UsageError`."""
+def select_bugs(target: str, names: Sequence[str] = ()) -> list[str]:
+    """Return `names`, or by default all bugs of a target and `NO_BUG`. Raises `UsageError`."""
     known = [*bugs_of(target), NO_BUG]
     if len(known) == 1:
         raise UsageError(
             f"--target {target}: this target has no deliberate bugs; `harness list` shows the "
             "available bugs"
         )
-    for name in wanted:
+    for name in names:
         if name not in known:
             raise UsageError(
                 f"unknown bug {name!r} for target {target}; choose from: {', '.join(known)}"
             )
-    return list(wanted) or known
+    return list(names) or known
 
 
-def hunts(tasks: Sequence[Task], workers: Workers) -> Iterator[Hunt]:
-    """Yield the outcome of each hunt as it ends."""
-    for task, (done, files) in each(workers, _away, tasks):
-        unpack(files, task.folder)
-        yield done
+class Selftest:
+    """A self-test in its folder.
+
+    Attributes:
+        results: The results so far, by bug. With `resume`, they include those in the journal.
+    """
+
+    def __init__(self, folder: Path, *, resume: bool) -> None:
+        self._folder = folder
+        if not resume:
+            (folder / LOG).unlink(missing_ok=True)
+        self.results = {each.bug: each for each in read_entries(folder / LOG, SearchResult)}
+
+    def run(self, searches: Sequence[Search], executor: Executor) -> Iterator[SearchResult]:
+        """Execute the searches that have no result yet, and yield each result once it is stored."""
+        jobs = (Job(s.bug, partial(isolated, collect_files, find_bug, s)) for s in searches)
+        for bug, future in execute(jobs, executor, completed=set(self.results)):
+            result, files = future.result()
+            unpack(files, self._folder)
+            append_entry(self._folder / LOG, result)
+            self.results[bug] = result
+            yield result
 
 
-def _away(task: Task) -> tuple[Hunt, bytes]:
-    """Hunt a bug on a machine that may have no folder of the task's; return the run that found it,
-    too."""
-    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
-        done = hunt(msgspec.structs.replace(task, folder=Path(folder)))
-        return done, packed(Path(folder))
+def find_bug(search: Search, folder: Path) -> SearchResult:
+    """Fuzz until a run fails or the budget is spent, and keep the failing run in `folder`. With
+    `NO_BUG`, a failure is a false positive or an unknown bug."""
+    result = SearchResult(bug=search.bug, found=False)
+    started = time.process_time()
+    bug = None if search.bug == NO_BUG else search.bug
+    generator = SpecGenerator(search.target, search.seed, {"bug": bug})
+    while result.cpu_s < search.budget_s and not result.claims:
+        spec = generator.next()
+        run = plan_run(folder / search.bug, spec.directory_name)
+        try:
+            outcome = run_one(spec, run.path)
+        except UsageError as e:
+            if not result.runs:  # every other run would fail in the same way
+                raise
+            outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
+        generator.record(result.runs, spec, outcome.reached)
+        result.runs += 1
+        result.unknown += outcome.verdict == UNKNOWN
+        result.error = outcome.error or result.error
+        result.hits += outcome.bug_hits or 0
+        if outcome.violations:
+            result.claims = list(dict.fromkeys(claim for claim, _ in outcome.violations))
+            result.command = spec.command()
+            result.found = bug is None or _is_caused_by_bug(outcome)
+            result.accused = not result.found
+            pipeline.report(pipeline.judged_before(run))
+        else:
+            shutil.rmtree(folder / search.bug, ignore_errors=True)  # including the `latest` links
+        result.cpu_s = round(time.process_time() - started, 1)
+    return result
 
 
-def hunt(task: Task) -> Hunt:
-    """Run until a verdict is invalid, or the budget is spent. With `NO_BUG` each such verdict is
-    false, or a bug that nobody knew."""
-    done = Hunt(bug=task.bug, found=False)
-    began = time.process_time()
-    draws = Draws(task.target, task.seed, {"bug": None if task.bug == NO_BUG else task.bug})
-    while done.cpu_s < task.budget_s and not (done.found or done.accused):
-        done = _one_more(task, done, draws)
-        done = msgspec.structs.replace(done, cpu_s=round(time.process_time() - began, 1))
-    return done
-
-
-def _is_by_the_bug(outcome: Outcome) -> bool:
-    """Return whether the bug had an effect in a run, and the same run is not invalid without it."""
+def _is_caused_by_bug(outcome: Outcome) -> bool:
+    """Return whether a run triggered the bug, and its failure disappears with the bug disabled."""
     if not outcome.bug_hits:
         return False
     with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
-        right = msgspec.structs.replace(outcome.spec, bug=None)
-        return not run_one(right, Path(folder) / "right").violations
-
-
-def _one_more(task: Task, done: Hunt, draws: Draws) -> Hunt:
-    spec = draws.next()
-    folder = plan_run(task.folder / task.bug, spec.directory_name)
-    runs = done.runs + 1
-    try:
-        outcome = run_one(spec, folder.path)
-    except UsageError as e:
-        if not done.runs:  # it would be the same every time
-            raise
-        outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
-    draws.ended(done.runs, spec, outcome.reached)
-    claims = list(dict.fromkeys(claim for claim, kind in outcome.violations))
-    accused = bool(claims) and task.bug != NO_BUG and not _is_by_the_bug(outcome)
-    if claims:
-        pipeline.report(pipeline.judged_before(folder))
-    else:
-        shutil.rmtree(task.folder / task.bug, ignore_errors=True)  # with its links
-    return msgspec.structs.replace(
-        done,
-        found=bool(claims) and not accused,
-        accused=accused,
-        claims=claims,
-        command=outcome.spec.command() if claims else "",
-        runs=runs,
-        unknown=done.unknown + (outcome.verdict == UNKNOWN),
-        error=outcome.error or done.error,
-        hits=done.hits + (outcome.bug_hits or 0),
-    )
+        without_bug = msgspec.structs.replace(outcome.spec, bug=None)
+        return not run_one(without_bug, Path(folder) / "run").violations

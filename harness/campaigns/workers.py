@@ -1,175 +1,81 @@
-"""Where the runs of a hunt happen: on this machine, or on the workers of a Dask scheduler.
+"""Parallel executors: threads on this machine, or the workers of a Dask scheduler.
 
-A simulated run replaces the clocks and the sockets of its whole process, and a run may end that. So
-`alone` makes each call in a process that has nothing else to do. Any `concurrent.futures.Executor`
-can call it: threads of this process, or workers elsewhere.
+A simulated run replaces the clocks and sockets of its whole process, and a run may crash that
+process. A job's thread therefore hands the run to a child process, with `isolated` or
+`run_process`, and waits. Each child has its own session, so the terminal's Ctrl-C reaches it
+exactly once, through this process. Files travel as archives: workers need no shared disk.
+
+This module is also the program of the processes behind `isolated`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import importlib
+import io
 import os
+import pickle
 import re
 import signal
 import subprocess
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import (
-    FIRST_COMPLETED,
-    BrokenExecutor,
-    CancelledError,
-    Executor,
-    Future,
-    ThreadPoolExecutor,
-    wait,
-)
-from dataclasses import dataclass
-from itertools import islice
-from multiprocessing import Pipe
+import sys
+import tempfile
+import threading
+import zipfile
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import BrokenExecutor, CancelledError, Future, ThreadPoolExecutor
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from queue import SimpleQueue
 from typing import Any, TypeVar
 
+from harness.campaigns.engine import Executor
 from harness.errors import Unreachable, UsageError
+from harness.inputs.code import said
 from harness.inputs.search_path import python_command, with_users_path
 
 T = TypeVar("T")
-Task = TypeVar("Task")
-ANSWER_S = 10  # in which a scheduler has to answer
-GONE = "lost the connection to the Dask scheduler; continue with --resume"
-TRIES = 3  # of a call whose process ends
+CONNECT_TIMEOUT_S = 10
+SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
+MAX_ATTEMPTS = 3  # of a call whose worker process dies
 _ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
-
-@dataclass(frozen=True)
-class Workers:
-    """Who runs. `count`: returns how many runs they make at a time, which may change."""
-
-    executor: Executor
-    count: Callable[[], int]
-
-
-class _Child:
-    """A process that makes calls, see `harness.campaigns.child`."""
-
-    def __init__(self) -> None:
-        self._interrupted = False
-        self._line, theirs = Pipe()
-        with theirs:
-            # A session of its own: the terminal's Ctrl-C reaches it through this process, once.
-            self._process = subprocess.Popen(
-                python_command("harness.campaigns.child", str(theirs.fileno())),
-                pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                start_new_session=True, env=with_users_path(),
-            )  # fmt: skip
-
-    def call(self, work: Callable[..., T], *args: Any) -> T:
-        """Return what a function returns there. Raises what it raises, `BrokenExecutor` if the
-        process ends by itself, and `CancelledError` if it was interrupted."""
-        try:
-            self._line.send((work, args))
-            returned, what = self._line.recv()
-        except (EOFError, OSError) as e:
-            self.end()
-            if self._interrupted:
-                raise CancelledError from e
-            code = self._process.returncode
-            how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-            raise BrokenExecutor(f"the worker process exited unexpectedly: {how}") from e
-        if not returned:
-            raise what
-        made: T = what
-        return made
-
-    @property
-    def ended(self) -> bool:
-        return self._process.poll() is not None
-
-    def interrupt(self) -> None:
-        self._interrupted = True
-        self._process.send_signal(signal.SIGINT)
-
-    def end(self) -> None:
-        """Wait until it has ended, which it does when the line is closed."""
-        self._line.close()
-        self._process.wait()
-
-
-_idle: list[_Child] = []
-_busy: set[_Child] = set()
-
-
-def alone(work: Callable[..., T], *args: Any) -> T:
-    """Call a function in a process in which nothing else happens, and which is used again. The
-    function, its arguments and its result must be picklable. If the process ends, another one is
-    tried. Raises as `_Child.call`."""
-    for _ in range(TRIES - 1):
-        with contextlib.suppress(BrokenExecutor):
-            return _once(work, *args)
-    return _once(work, *args)
-
-
-def _once(work: Callable[..., T], *args: Any) -> T:
-    try:
-        child = _idle.pop()
-    except IndexError:
-        child = _Child()
-    _busy.add(child)
-    try:
-        return child.call(work, *args)
-    finally:
-        _busy.discard(child)
-        if not child.ended:
-            _idle.append(child)
+_idle: list[_Worker] = []
+_interrupts: set[Callable[[], None]] = set()  # one for each child process that has a job
 
 
 @contextlib.contextmanager
-def workers(at_once: int | None = None, scheduler: str | None = None) -> Iterator[Workers]:
-    """Yield who runs: `at_once` processes here, by default one for each processor; or the workers
-    of a Dask scheduler, at most `at_once` of them. What still runs at the end of the block is
-    stopped. Raises `HarnessError`."""
+def workers(at_once: int | None = None, scheduler: str | None = None) -> Iterator[Executor]:
+    """Yield an executor. Jobs that are in flight at the end of the block are interrupted.
+
+    Args:
+        at_once: The maximum number of parallel jobs. By default, one per CPU or Dask thread.
+        scheduler: The address of a Dask scheduler; None for this machine.
+
+    Raises `HarnessError`.
+    """
     if scheduler is not None:
-        with _of_dask(scheduler) as client:
-            yield Workers(client.get_executor(pure=False), lambda: _threads(client, at_once))
+        with _connect(scheduler) as client:
+            yield _dask_executor(client, at_once)
         return
-    count = at_once or os.cpu_count() or 1
-    pool = ThreadPoolExecutor(count)
+    capacity = at_once or os.cpu_count() or 1
+    pool = ThreadPoolExecutor(capacity)
     try:
-        yield Workers(pool, lambda: count)
+        yield Executor(pool.submit, lambda: capacity)
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
-        for child in [*_busy]:
-            child.interrupt()
+        for interrupt in [*_interrupts]:
+            interrupt()
         pool.shutdown()
         while _idle:
-            _idle.pop().end()
+            _idle.pop().close()
 
 
-def each(
-    workers: Workers, work: Callable[[Task], T], tasks: Iterable[Task]
-) -> Iterator[tuple[Task, T]]:
-    """Yield tasks with what `work` returned for them, as they end. Raises what it raises."""
-    left, running = iter(tasks), dict[Future[T], Task]()
-    while True:
-        for task in islice(left, max(0, workers.count() - len(running))):
-            running[workers.executor.submit(alone, work, task)] = task
-        if not running:
-            return
-        for future in wait(running, return_when=FIRST_COMPLETED).done:
-            yield running.pop(future), future.result()
+# --- Dask
 
 
-def _threads(client: Any, most: int | None) -> int:
-    """Return how many calls the workers make at a time. While there are none the scheduler keeps
-    one for the first that comes."""
-    try:
-        found = max(1, sum(client.nthreads().values()))
-    except OSError as e:
-        raise Unreachable(GONE) from e
-    return found if most is None else min(found, most)
-
-
-@contextlib.contextmanager
-def _of_dask(address: str) -> Iterator[Any]:
-    """Yield a client of a Dask scheduler."""
+def _connect(address: str) -> Any:
+    """Return a client of a Dask scheduler."""
     if not _ADDRESS.fullmatch(address):
         raise UsageError(f"--scheduler {address}: expected an address such as tcp://host:8786")
     try:
@@ -179,10 +85,186 @@ def _of_dask(address: str) -> Iterator[Any]:
             "--scheduler requires Dask; install it with `pip install distributed`"
         ) from e
     try:
-        client = dask.Client(address, timeout=ANSWER_S, set_as_default=False)
+        return dask.Client(address, timeout=CONNECT_TIMEOUT_S, set_as_default=False)
     except (OSError, ValueError) as e:  # a TimeoutError is an OSError
         raise Unreachable(
             f"--scheduler {address}: cannot connect to a Dask scheduler at this address"
         ) from e
-    with client:
-        yield client
+
+
+def _dask_executor(client: Any, at_once: int | None) -> Executor:
+    executor = client.get_executor(pure=False)
+
+    def submit(call: Callable[[], Any]) -> Future[Any]:
+        future: Future[Any] = Future()
+        try:
+            future = executor.submit(call)
+        except Exception:  # the client has closed: fail like the jobs that were in flight
+            future.set_exception(CancelledError(SCHEDULER_LOST))
+        return future
+
+    def capacity() -> int:
+        try:
+            # Without workers, the scheduler queues one job for the first worker that joins.
+            threads: int = max(1, sum(client.nthreads().values()))
+        except OSError as e:
+            raise Unreachable(SCHEDULER_LOST) from e
+        return threads if at_once is None else min(threads, at_once)
+
+    return Executor(submit, capacity, is_remote=True)
+
+
+# --- files
+
+
+def pack(folder: Path) -> bytes:
+    """Return an archive of the files in a folder, without symbolic links."""
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        for path in sorted(folder.rglob("*")):
+            if path.is_file() and not path.is_symlink():
+                archive.write(path, path.relative_to(folder))
+    return buffer.getvalue()
+
+
+def unpack(files: bytes, folder: Path) -> None:
+    """Extract an archive from `pack` into a folder."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with zipfile.ZipFile(io.BytesIO(files)) as archive:
+        archive.extractall(folder)
+
+
+def collect_files(function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
+    """Call `function(*args, folder)` with a temporary folder. Return the result and an archive of
+    the folder."""
+    with tempfile.TemporaryDirectory(prefix="harness-job-") as name:
+        folder = Path(name).resolve()
+        return function(*args, folder), pack(folder)
+
+
+# --- child processes
+
+
+@contextlib.contextmanager
+def _interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
+    _interrupts.add(interrupt)
+    try:
+        yield
+    finally:
+        _interrupts.discard(interrupt)
+
+
+def run_process(argv: Sequence[str], env: Mapping[str, str]) -> tuple[int, str, str]:
+    """Run a command once, and return its exit code, stdout and stderr."""
+    process = subprocess.Popen(
+        argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True,
+        env=env,
+    )  # fmt: skip
+    with _interruptible(lambda: process.send_signal(signal.SIGINT)):
+        stdout, stderr = process.communicate()
+    return process.returncode, stdout, stderr
+
+
+def isolated(function: Callable[..., T], *args: Any) -> T:
+    """Call a function in a reusable worker process, and retry in another one if that process dies.
+    The function, its arguments and its result must be picklable. Raises as `_Worker.call` does."""
+    for _ in range(MAX_ATTEMPTS - 1):
+        with contextlib.suppress(BrokenExecutor):
+            return _call_worker(function, *args)
+    return _call_worker(function, *args)
+
+
+def _call_worker(function: Callable[..., T], *args: Any) -> T:
+    try:
+        worker = _idle.pop()
+    except IndexError:
+        worker = _Worker()
+    try:
+        with _interruptible(worker.interrupt):
+            return worker.call(function, *args)
+    finally:
+        if worker.is_alive():
+            _idle.append(worker)
+
+
+class _Worker:
+    """A child process that executes one call at a time, in `_serve`."""
+
+    def __init__(self) -> None:
+        self._interrupted = False
+        self._pipe, child_end = Pipe()
+        with child_end:
+            self._process = subprocess.Popen(
+                python_command(__name__, str(child_end.fileno())), pass_fds=[child_end.fileno()],
+                stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True,
+                env=with_users_path(),
+            )  # fmt: skip
+
+    def call(self, function: Callable[..., T], *args: Any) -> T:
+        """Return the function's result or raise its exception. Raises `BrokenExecutor` if the
+        process dies, and `CancelledError` if it was interrupted."""
+        try:
+            self._pipe.send((function, args))
+            succeeded, value = self._pipe.recv()
+        except (EOFError, OSError) as e:
+            self.close()
+            if self._interrupted:
+                raise CancelledError from e
+            code = self._process.returncode
+            how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
+            raise BrokenExecutor(f"the worker process exited unexpectedly: {how}") from e
+        if not succeeded:
+            raise value
+        result: T = value
+        return result
+
+    def is_alive(self) -> bool:
+        return self._process.poll() is None
+
+    def interrupt(self) -> None:
+        self._interrupted = True
+        self._process.send_signal(signal.SIGINT)
+
+    def close(self) -> None:
+        """Close the pipe, which stops the process, and wait for its exit."""
+        self._pipe.close()
+        self._process.wait()
+
+
+def _serve(descriptor: str) -> None:
+    """Execute the calls that arrive on a pipe. If the parent exits for any reason, the current call
+    is interrupted as by Ctrl-C, so that it stops the servers that it has started."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # the parent may have ignored it
+    pipe: Connection[Any, Any] = Connection(int(descriptor))
+    calls: SimpleQueue[bytes] = SimpleQueue()
+    threading.Thread(target=_receive, args=(pipe, calls), daemon=True).start()
+    with contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
+        while True:
+            pipe.send_bytes(_reply(calls.get()))
+
+
+def _receive(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
+    """Queue calls for the main thread, and interrupt that thread when the pipe closes."""
+    with contextlib.suppress(EOFError, OSError):
+        while True:
+            calls.put(pipe.recv_bytes())
+    main = threading.main_thread().ident
+    assert main is not None
+    signal.pthread_kill(main, signal.SIGINT)  # not os.kill: a simulation may replace os.getpid
+
+
+def _reply(call: bytes) -> bytes:
+    """Execute a pickled call. Return (True, result) or (False, exception), pickled."""
+    try:
+        function, args = pickle.loads(call)
+        return pickle.dumps((True, function(*args)))
+    except Exception as e:
+        try:
+            pickle.loads(reply := pickle.dumps((False, e)))  # some exceptions cannot be unpickled
+        except Exception:
+            reply = pickle.dumps((False, RuntimeError(said(e))))
+        return reply
+
+
+if __name__ == "__main__":
+    _serve(*sys.argv[1:])

@@ -1,4 +1,4 @@
-"""`harness hunt`: look for violations of a target, and group what was found."""
+"""`harness hunt`: fuzz a target and group the failures."""
 
 from __future__ import annotations
 
@@ -6,40 +6,38 @@ import contextlib
 import copy
 import os
 import secrets
-import shlex
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 import msgspec
 from click.core import ParameterSource
 
-from harness.campaigns.hunt.campaign import FILE, Asked, Found, Hunt, begun
-from harness.campaigns.hunt.generator import NOWHERE, Draws
+from harness.campaigns.engine import Executor
+from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState
+from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator, can_simulate
 from harness.campaigns.hunt.page import write_page
+from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD
-from harness.campaigns.workers import Workers, workers
+from harness.campaigns.workers import workers
 from harness.cli.hunt_output import HuntProgress, print_hunt
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
 from harness.cli.text import RESULTS, LiveLine
-from harness.errors import HarnessError, Interrupted, UsageError
-from harness.printing import shown
+from harness.errors import HarnessError, UsageError
 from harness.registry import load
 from harness.results import plan_run
-from harness.running.assembly import assemble
 from harness.spec import Spec, parse_concurrency
 
-USUAL_S = 600.0
-# Options of `harness run` that a hunt has itself, or that say what is made of a single run.
+DEFAULT_BUDGET_S = 600.0
+# Options of `harness run` that a hunt redefines, or that control the output of a single run.
 OWN = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
      "summary", "baseline", "allow_unknown"}
 )  # fmt: skip
 RESUMING = frozenset({"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"})
-SIMULATED: Final = "simulated"
 # Defaults for the help, of the options of `harness run` that a hunt never chooses at random.
 DEFAULTS = {
     "target": "redis",
@@ -120,49 +118,47 @@ def command(
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:
-        folder, found = _unfinished(resume, results_dir)
-        found.asked = msgspec.structs.replace(found.asked, **budget)
+        _refuse_new_options()
+        folder = STATE.find(resume, results_dir).resolve()
+        state = STATE.read(folder)
+        state.asked = msgspec.structs.replace(state.asked, **budget)
     else:
         folder = plan_run(results_dir, "hunt").path
-        asked = _asked(**given)
-        found = Found(
+        asked = _hunt_options(**given)
+        state = HuntState(
             asked=msgspec.structs.replace(
                 asked, until_invalid=until_invalid, shrinks=not no_shrink,
-                **budget or {"for_s": USUAL_S},
+                **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip
-    spec = found.asked.spec
+    spec = state.asked.spec
     if at_once is None and (spec.addresses is not None or spec.place.given()):
         at_once = 1  # all runs use the same servers
-    with workers(at_once, scheduler) as who:
-        found = _hunt(found, folder, who)
-    print_hunt(found, folder)
-    return found.exit_code
+    with workers(at_once, scheduler) as executor:
+        state = _hunt(state, folder, executor)
+    print_hunt(state, folder)
+    return state.exit_code
 
 
-def _hunt(found: Found, folder: Path, who: Workers) -> Found:
-    asked = found.asked
-    draws = Draws(asked.spec.target, asked.spec.seed, asked.given)
+def _hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
+    spec = state.asked.spec
+    generator = SpecGenerator(spec.target, spec.seed, state.asked.fixed_values)
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        with LiveLine() as line:
-            found = Hunt(found, folder, draws, HuntProgress(line, folder)).go(who)
+        with writing_to(folder), LiveLine() as line:
+            state = Hunt(state, folder, generator, HuntProgress(line, folder)).run(executor)
             line("writing the report")
-            write_page(found, folder)
-        return found
-    except OSError as e:
-        raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
+            write_page(state, folder)
+        return state
     except KeyboardInterrupt as e:
         with contextlib.suppress(HarnessError, OSError):  # the hunt may have written nothing yet
-            found = begun(folder)
-            write_page(found, folder, interrupted=True)
-            print_hunt(found, folder, interrupted=True)
-        again = f"harness hunt --resume {shlex.quote(shown(folder))}"
-        raise Interrupted(f"interrupted; to continue, run: {again}") from e
+            state = STATE.read(folder)
+            write_page(state, folder, interrupted=True)
+            print_hunt(state, folder, interrupted=True)
+        raise STATE.interrupted(folder) from e
 
 
-def _asked(*, seed: int | None, concurrency: str, **given: Any) -> Asked:
-    """Return what the options of `harness run` fix. Raises `UsageError`."""
+def _hunt_options(*, seed: int | None, concurrency: str, **given: Any) -> HuntOptions:
+    """Return the options of a hunt that come from `harness run`. Raises `UsageError`."""
     given["repeat_s"] = None
     password = read_login(given)
     if password is not None:
@@ -171,63 +167,40 @@ def _asked(*, seed: int | None, concurrency: str, **given: Any) -> Asked:
     read_application(given)
     spec = given_spec(secrets.randbelow(2**31) if seed is None else seed, **given)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
-    if given["environment"] is None and spec.environment == "local" and _can_simulate(spec):
+    if given["environment"] is None and spec.environment == "local" and can_simulate(spec):
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
     simulated: bool = load("harness.environments", spec.environment).simulated
-    return Asked(spec=spec, fixed=_fixed(spec), simulated=simulated)
+    return HuntOptions(spec=spec, fixed=_fixed_fields(spec), simulated=simulated)
 
 
-def _can_simulate(spec: Spec) -> bool:
-    """Return whether a hunt can run in the simulator. Targets do not declare that: a target that
-    needs real processes refuses the simulated environment when it is constructed."""
-    if spec.is_recorded or spec.fault_commands:  # the user's programs need real servers
-        return False
-    if not hasattr(load("harness.targets", spec.target), "hunting"):
-        return False
-    probe = Spec(
-        target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,
-        program=spec.program, options=spec.options,
-    )  # fmt: skip
-    try:
-        assemble(probe, NOWHERE)
-    except UsageError:
-        return False
-    return True
-
-
-def _fixed(spec: Spec) -> list[str]:
-    """Return the fields of a specification that the command line gives, even if with their usual
-    values, and those that follow from these."""
-    usual, context = Spec(), click.get_current_context()
+def _fixed_fields(spec: Spec) -> list[str]:
+    """Return the spec fields that the command line sets, even to their defaults, or implies."""
+    defaults, context = Spec(), click.get_current_context()
     return [
         name
         for name in Spec.__struct_fields__
         if name not in ("target", "seed")
         and (
             name == "environment"
-            or getattr(spec, name) != getattr(usual, name)
+            or getattr(spec, name) != getattr(defaults, name)
             or context.get_parameter_source(name) not in (ParameterSource.DEFAULT, None)
         )
     ]
 
 
-def _unfinished(given: str, results: Path) -> tuple[Path, Found]:
-    """Return a hunt to go on with, and its folder. Raises `UsageError`."""
+def _refuse_new_options() -> None:
+    """Raise `UsageError` for an option that cannot be combined with --resume."""
     context = click.get_current_context()
     for option in context.command.params:
         typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
         if typed and option.name not in RESUMING:
             raise UsageError(f"--resume reuses the original options: remove {option.opts[0]}")
-    hunts = sorted((results / "hunt").glob(f"*/{FILE}"))
-    if not given and not hunts:
-        raise UsageError(f"--resume: no hunt found in {results / 'hunt'}")
-    folder = (Path(given) if given else hunts[-1].parent).resolve()
-    return folder, begun(folder)
 
 
-def _drawn_otherwise(option: click.Parameter) -> click.Parameter:
-    """Return an option of `harness run` for a hunt, which has no usual value for it."""
+def _without_default(option: click.Parameter) -> click.Parameter:
+    """Return a copy of an option of `harness run` whose help omits the default, since a hunt
+    randomizes the value."""
     option = copy.copy(option)
     if isinstance(option, click.Option):
         option.show_default = False
@@ -237,4 +210,4 @@ def _drawn_otherwise(option: click.Parameter) -> click.Parameter:
     return option
 
 
-command.params += [_drawn_otherwise(p) for p in run_options.params if p.name not in OWN]
+command.params += [_without_default(p) for p in run_options.params if p.name not in OWN]

@@ -6,10 +6,10 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.campaigns.hunt.campaign import Found
+from harness.campaigns.hunt.campaign import HuntState
 from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
 from harness.campaigns.hunt.page import PAGE
-from harness.campaigns.selftest import NO_BUG, Hunt
+from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli import screen
 from harness.cli.run_output import check_lines, print_checks
 from harness.cli.screen import closing, copyable, paragraph
@@ -29,12 +29,12 @@ class HuntProgress:
         self._line, self._folder = line, folder
         line("waiting for the first result")
 
-    def goes_on(self, found: Found, shrinking: int) -> None:
+    def on_progress(self, state: HuntState, shrinking: int) -> None:
         if shrinking:
             failures = counted(shrinking, "failure")
-            self._line(f"{_totals(found)}; minimizing {failures}", self._trials)
+            self._line(f"{_totals(state)}; minimizing {failures}", self._trials)
         else:
-            self._line(_totals(found))
+            self._line(_totals(state))
 
     def _trials(self) -> str:
         """Return the number of each minimization's current trial, which its worker has written."""
@@ -44,101 +44,103 @@ class HuntProgress:
                 trials += path.read_text().partition(":")[0].splitlines()[:1]
         return f" ({', '.join(trials)})" if any(trials) else ""
 
-    def grouped(self, group: Group, report: Path) -> None:
+    def on_group(self, group: Group, report: Path) -> None:
         self._line("")
-        found = Styled("found", "red", bold=True)
+        label = Styled("found", "red", bold=True)
         if screen.is_terminal():
             text = f"{group.what}: {group.headline}"
             screen.show(
-                copyable("minimal", shown(report)) if group.shrunk else paragraph(found, text)
+                copyable("minimal", shown(report)) if group.shrunk else paragraph(label, text)
             )
         elif group.shrunk:
             echo(f"minimal  {shown(report)}")
         else:
-            echo(found, f"    {group.what}: {group.headline}")
+            echo(label, f"    {group.what}: {group.headline}")
         if screen.is_verbose() and not group.shrunk:
             with contextlib.suppress(HarnessError):
                 checks = Run(report.parent).read_results().claims
                 screen.show(check_lines(checks)) if screen.is_terminal() else print_checks(checks)
 
 
-def _totals(found: Found) -> str:
-    verdicts = ", ".join(f"{count} {word}" for word, count in found.verdicts.items() if count)
-    return f"{counted(found.runs, 'run')} in {found.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
+def _totals(state: HuntState) -> str:
+    verdicts = ", ".join(f"{count} {word}" for word, count in state.verdicts.items() if count)
+    return f"{counted(state.runs, 'run')} in {state.spent_s:.0f} s: {verdicts or 'no verdict yet'}"
 
 
-def print_hunt(found: Found, folder: Path, *, interrupted: bool = False) -> None:
+def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
     """Print the groups of failures, the totals, and the path of the hunt's page."""
-    crashes = f"a process exited unexpectedly in {counted(found.crashed, 'run')}"
+    crashes = f"a process exited unexpectedly in {counted(state.crashed, 'run')}"
     if screen.is_terminal():
-        _print_screen(found, folder, crashes, interrupted=interrupted)
+        _print_screen(state, folder, crashes, interrupted=interrupted)
         return
     rows = [("runs", "violation", "command to reproduce")]
-    rows += [(str(group.times), group.what, group.command) for group in found.groups]
+    rows += [(str(group.times), group.what, group.command) for group in state.groups]
     widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
-    if found.groups:
+    if state.groups:
         echo()
         for times, what, again in rows:
             echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
     echo()
-    echo(_totals(found))
-    if found.crashed:
+    echo(_totals(state))
+    if state.crashed:
         echo(f"crashed     {crashes}: {shown(folder / CRASHED)}")
-    if found.error:
-        echo(f"last error  {found.error}")
+    if state.error:
+        echo(f"last error  {state.error}")
     echo(f"report      {shown(folder / PAGE)}")
 
 
-def _print_screen(found: Found, folder: Path, crashes: str, *, interrupted: bool) -> None:
-    for group in found.groups:
+def _print_screen(state: HuntState, folder: Path, crashes: str, *, interrupted: bool) -> None:
+    for group in state.groups:
         heading = Styled(f"{title(group.claim)} [{group.claim}]", bold=True)
         text = f"{counted(group.times, 'run')}: {group.headline}"
         failure = paragraph(Styled("failed", "red"), heading, text)
         screen.show([()], failure, copyable("again", group.command))
     echo()
-    if found.crashed:
+    if state.crashed:
         screen.show(paragraph("crashed", crashes, shown(folder / CRASHED)))
-    if found.error:
-        screen.show(paragraph("error", f"most recent: {found.error}"))
-    verdict = WORDS[found.verdict(interrupted=interrupted)]
-    if found.groups:
-        kinds = counted(len(found.groups), "distinct failure")
-        reason = f"Found {kinds}. The first: {found.groups[0].headline}"
-    elif found.conclusive_runs:
+    if state.error:
+        screen.show(paragraph("error", f"most recent: {state.error}"))
+    verdict = WORDS[state.verdict(interrupted=interrupted)]
+    if state.groups:
+        kinds = counted(len(state.groups), "distinct failure")
+        reason = f"Found {kinds}. The first: {state.groups[0].headline}"
+    elif state.conclusive_runs:
         reason = "No violation was found."
     else:
         reason = "No run reached a valid or invalid verdict."
     if interrupted:
         reason = f"Interrupted. {reason}"
-    subject = f"{found.asked.spec.system}, {_totals(found)}"
+    subject = f"{state.asked.spec.system}, {_totals(state)}"
     screen.show(copyable("report", shown(folder / PAGE)), closing(verdict, subject, reason))
 
 
-def print_bug(hunt: Hunt) -> None:
+def print_bug(result: SearchResult) -> None:
     """Print the outcome of the search for one deliberate bug on a terminal."""
-    effort = f"{counted(hunt.runs, 'run')} ({hunt.unknown} unknown), {hunt.cpu_s:g} s of CPU time"
-    checks = ", ".join(hunt.claims)
-    if hunt.accused:
+    effort = (
+        f"{counted(result.runs, 'run')} ({result.unknown} unknown), {result.cpu_s:g} s of CPU time"
+    )
+    checks = ", ".join(result.claims)
+    if result.accused:
         label, text = Styled("failed", "red"), f"a failure of {checks} has another cause"
-    elif hunt.bug == NO_BUG and hunt.found:
+    elif result.bug == NO_BUG and result.found:
         label, text = Styled("failed", "red"), f"{checks} failed without a deliberate bug"
-    elif hunt.bug == NO_BUG:
+    elif result.bug == NO_BUG:
         label, text = Styled("passed", "green"), "no violation without a deliberate bug"
-    elif hunt.found:
+    elif result.found:
         label, text = Styled("found", "green"), f"detected by {checks}"
     else:
-        label, text = Styled("missed", "red"), f"triggered {counted(hunt.hits, 'time')}"
-    errors = [f"most recent error: {hunt.error}"] if hunt.error and not hunt.claims else []
-    screen.show(paragraph(label, f"{hunt.bug}: {text}; {effort}", *errors))
+        label, text = Styled("missed", "red"), f"triggered {counted(result.hits, 'time')}"
+    errors = [f"most recent error: {result.error}"] if result.error and not result.claims else []
+    screen.show(paragraph(label, f"{result.bug}: {text}; {effort}", *errors))
     if label.text == "failed":
-        screen.show(copyable("again", hunt.command))
+        screen.show(copyable("again", result.command))
 
 
-def print_selftest(target: str, hunts: Sequence[Hunt]) -> None:
+def print_selftest(target: str, results: Sequence[SearchResult]) -> None:
     """Print the closing verdict of a self-test on a terminal."""
-    deliberate = [hunt for hunt in hunts if hunt.bug != NO_BUG]
-    missed = [hunt.bug for hunt in deliberate if not hunt.found]
-    without_bug = [hunt.found for hunt in hunts if hunt.bug == NO_BUG]
+    deliberate = [result for result in results if result.bug != NO_BUG]
+    missed = [result.bug for result in deliberate if not result.found]
+    without_bug = [result.found for result in results if result.bug == NO_BUG]
     found = f"found {len(deliberate) - len(missed)} of {counted(len(deliberate), 'deliberate bug')}"
     reasons = [f"Not found: {listed(missed, 5)}."] if missed else []
     for each in without_bug:

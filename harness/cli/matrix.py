@@ -3,31 +3,29 @@
 from __future__ import annotations
 
 import os
-import shlex
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, as_completed
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
 import msgspec
 from click.core import ParameterSource
 
-from harness.campaigns.matrix import Matrix, Progress, read_matrix, unfinished
+from harness.campaigns.engine import Executor
+from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
 from harness.campaigns.workers import workers
 from harness.cli import screen
 from harness.cli.completion import registered, registered_list
-from harness.cli.matrix_cells import Elsewhere, Ended, Here, RunsCells
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
 from harness.cli.run_output import links
 from harness.cli.text import RESULTS, LiveLine
-from harness.errors import Interrupted, UsageError
+from harness.errors import UsageError
 from harness.history.sentences import counted
 from harness.printing import COLOUR, Styled, echo, shown
 from harness.report.overview import grouped, table, write_overview
-from harness.results import Run, plan_run, write_json
-from harness.results.listing import FAILED, Entry, entries
+from harness.results import Run, plan_run
+from harness.results.listing import Entry, entries
 from harness.verdicts import worst_code
 
 # Options of `harness run` that belong to the matrix.
@@ -140,26 +138,25 @@ def command(
     """
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
-    told = {name: value for name, value in given.items() if value not in (None, ())}
+    axes = {name: value for name, value in given.items() if value not in (None, ())}
     if resume is not None:
-        if told or file is not None or options:
+        if axes or file is not None or options:
             raise UsageError(
                 "--resume reuses the original options: remove --target, --workload, --nemesis, "
                 "--seed, --seeds, --file and any options after --"
             )
-        folder, progress = unfinished(resume, results_dir)
+        folder = STATE.find(resume, results_dir)
+        state, folder = read_state(folder), folder.resolve()
     else:
-        progress = Progress.new(_asked(file, told, options))
+        state = MatrixState.new(_matrices(file, axes, options))
         folder = plan_run(results_dir, "matrix").path
     if scheduler is None:
         jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
-        codes = _run_all(progress, folder, outputs, jobs, Here())
-    else:
-        with workers(jobs, scheduler) as who:
-            codes = _run_all(progress, folder, outputs, who.count(), Elsewhere(who))
-    # Runs that were interrupted have been done again.
+    with workers(jobs, scheduler) as executor:
+        codes = _run_all(state, folder, outputs, executor)
+    # An interrupted run has been repeated in a new folder.
     found = [each for each in entries(folder) if each.verdict != "running"]
-    write_overview(folder / "index.html", found, title=f"{len(progress.runs)} runs")
+    write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
     if _has_screen(outputs):
         _print_screen(found, folder, outputs)
     elif outputs.form != "json":
@@ -167,15 +164,17 @@ def command(
     return worst_code(codes)
 
 
-def _asked(file: Path | None, told: Mapping[str, object], options: tuple[str, ...]) -> list[Matrix]:
+def _matrices(
+    file: Path | None, axes: Mapping[str, object], options: tuple[str, ...]
+) -> list[Matrix]:
     """Return the matrices of a file, or of the command line. Raises `UsageError`."""
-    if file is not None and told:
+    if file is not None and axes:
         raise UsageError(
             "--file defines the combinations: remove --target, --workload, --nemesis, --seed and "
             "--seeds"
         )
     matrices = (
-        [msgspec.convert({**told, "options": options}, Matrix)]
+        [msgspec.convert({**axes, "options": options}, Matrix)]
         if file is None
         else [msgspec.structs.replace(m, options=m.options + options) for m in read_matrix(file)]
     )
@@ -185,7 +184,7 @@ def _asked(file: Path | None, told: Mapping[str, object], options: tuple[str, ..
 
 
 def _refuse_own(options: Sequence[str]) -> None:
-    """Raise `UsageError` for options that no run takes, or that the matrix gives itself."""
+    """Raise `UsageError` for options that `harness run` rejects, or that the matrix sets itself."""
     if "--help" in options or "-h" in options:
         raise UsageError("for the options that can follow --, see `harness run --help`")
     group = click.get_current_context().parent
@@ -197,71 +196,41 @@ def _refuse_own(options: Sequence[str]) -> None:
             raise UsageError(f"--{option} applies to the whole matrix: pass it before --")
 
 
-def _run_all(
-    progress: Progress, folder: Path, outputs: Outputs, jobs: int, where: RunsCells
-) -> list[int]:
-    """Run the cells that have no verdict yet, some at a time; return the exit codes of all."""
-    cells = progress.cells
-    codes = []
-    failed: list[Entry] = []
+def _run_all(state: MatrixState, folder: Path, outputs: Outputs, executor: Executor) -> list[int]:
+    """Run and print the cells that have no verdict yet. Return the exit codes of all cells."""
+    cells = state.cells
     first = outputs.begin(*(cell.name for cell in cells))
-    done = dict(progress.finished(folder))
-    for place, earlier in done.items():
-        codes.append(outputs.add(first + place, earlier.read_results(), earlier).code)
-    progress.write(folder)
-    (folder / FAILED).unlink(missing_ok=True)  # they are tried again
+    codes = [
+        outputs.add(first + index, run.read_results(), run).code
+        for index, run in state.completed(folder).items()
+    ]
 
-    def run(place: int) -> tuple[int, Path | None, str]:
-        outputs.started(first + place)
-        return where.run(cells[place], folder)
+    def progress() -> str:
+        return f"{len(codes)} of {counted(len(cells), 'run')} finished"
 
-    pool = ThreadPoolExecutor(jobs)
+    results = run_matrix(state, folder, executor, lambda index: outputs.started(first + index))
     try:
-        left = [place for place in range(len(cells)) if place not in done]
-        futures = {pool.submit(run, place): place for place in left}
-        for future in _with_progress(futures, len(cells), quiet=not _has_screen(outputs)):
-            place = futures[future]
-            code, path, error = future.result()
-            if path is None:
-                outputs.failed(first + place, error)
-                screen.echo_prose(f"error  {cells[place].name}: {error}", err=True)
-                codes.append(code)
-                failed.append(cells[place].failed(error))
-                write_json(folder / FAILED, failed)
-                continue
-            found = Run(path)
-            progress.runs[place] = str(path.relative_to(folder))
-            progress.write(folder)
-            codes.append(outputs.add(first + place, found.read_results(), found).code)
+        with LiveLine(quiet=not _has_screen(outputs)) as line:
+            line(progress())
+            for index, result in results:
+                line("")
+                if result.path is None:
+                    outputs.failed(first + index, result.error)
+                    screen.echo_prose(f"error  {cells[index].name}: {result.error}", err=True)
+                    codes.append(result.exit_code)
+                else:
+                    run = Run(folder / result.path)
+                    codes.append(outputs.add(first + index, run.read_results(), run).code)
+                line(progress())
     except KeyboardInterrupt as e:
-        pool.shutdown(wait=False, cancel_futures=True)
-        where.interrupt()
         if _has_screen(outputs) and outputs.finished:
-            runs = f"{len(codes)} of {counted(len(cells), 'run')} finished"
-            outputs.close(runs, errors=len(failed), interrupted=True)
-        raise Interrupted(
-            f"interrupted; to continue, run: harness matrix --resume {shlex.quote(shown(folder))}"
-        ) from e
-    finally:
-        pool.shutdown()
+            outputs.close(progress(), errors=len(codes) - len(outputs.finished), interrupted=True)
+        raise STATE.interrupted(folder) from e
     return codes
 
 
 def _has_screen(outputs: Outputs) -> bool:
     return outputs.form in ("text", "brief") and screen.is_terminal()
-
-
-def _with_progress(
-    futures: Collection[Future[Ended]], total: int, *, quiet: bool
-) -> Iterator[Future[Ended]]:
-    """Yield runs as they finish. The progress line is erased while the caller prints a run."""
-    with LiveLine(quiet=quiet) as line:
-        completed = as_completed(futures)
-        for finished in range(total - len(futures), total):
-            line(f"{finished} of {counted(total, 'run')} finished")
-            future = next(completed)
-            line("")
-            yield future
 
 
 def _links(entry: Entry, folder: Path) -> dict[str, str]:

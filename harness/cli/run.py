@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import secrets
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ import msgspec
 from click.core import ParameterSource
 
 from harness import pipeline
+from harness.campaigns.repeat import run_seeds
 from harness.cli.completion import registered, registered_list
 from harness.cli.interrupts import Interrupts
 from harness.cli.outputs import Outputs, output_options
@@ -420,17 +420,22 @@ def command(
     faults = given["nemesis"] if given["plan"] is None else "plan"
     workload = played(given["workload"], given["driver"])
     name = directory_name(system_name(given["target"], given["program"]), workload, faults)
-    last = test_count or (None if repeat else 1)
     interrupted = False
-    for i in itertools.count() if last is None else range(last):
-        begun = outputs.begin(name)
+
+    def run_seed(seed: int) -> bool:
+        """Execute and print one run. Return whether it ends a series with --repeat."""
+        nonlocal interrupted
+        index = outputs.begin(name)
         if interrupted:
             raise outputs.interrupted_between_runs()
-        spec = make_spec(first_seed + i, **given)
+        spec = make_spec(seed, **given)
         folder = plan_run(results_dir, spec.directory_name)
         results, interrupted = _run_one(spec, folder, password, outputs, trace=trace)
-        failed = outputs.add(begun, results, folder).code == FAILED
-        if repeat and results.valid is False and (failed or spec.expect == "invalid"):
+        failed = outputs.add(index, results, folder).code == FAILED
+        return results.valid is False and (failed or spec.expect == "invalid")
+
+    for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if repeat else 1)):
+        if repeat and is_invalid:
             break
     if len(outputs.finished) > 1:
         outputs.summarize()

@@ -7,17 +7,16 @@ from pathlib import Path
 
 import click
 
-from harness.campaigns.journal import append, recall
-from harness.campaigns.selftest import NO_BUG, Hunt, Task, chosen, hunts
+from harness.campaigns.journal import writing_to
+from harness.campaigns.selftest import NO_BUG, Search, SearchResult, Selftest, select_bugs
 from harness.campaigns.workers import workers
 from harness.cli import screen
 from harness.cli.hunt_output import print_bug, print_selftest
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.text import RESULTS, LiveLine
-from harness.errors import Interrupted, UsageError
+from harness.errors import Interrupted
 from harness.printing import echo
 
-OUTCOMES = "selftest.jsonl"
 HEADER = (
     "| bug | found | failed checks, or the last error | runs | unknown | CPU s | hits |",
     "|---|---|---|---|---|---|---|",
@@ -93,36 +92,30 @@ def command(
     without any bug, where no violation should be found. The exit code is 1 if a bug was missed or
     if `none` had a violation.
     """
-    wanted = chosen(target, bugs)
+    wanted = select_bugs(target, bugs)
     folder = results_dir.resolve() / f"selftest-{target}-{seed}"
-    outcomes = folder / OUTCOMES
-    done = {h.bug: h for h in recall(outcomes, Hunt)} if resume else {}
     on_terminal = screen.is_terminal()
-    print_hunt = print_bug if on_terminal else lambda hunt: echo(row(hunt))
+    print_result = print_bug if on_terminal else lambda result: echo(row(result))
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        tasks = [Task(target, b, seed, budget_s, folder) for b in wanted if b not in done]
-        for text in () if on_terminal else HEADER:
-            echo(text)
-        for hunt in (h for h in done.values() if h.bug in wanted):
-            print_hunt(hunt)
-        if not resume:
-            outcomes.unlink(missing_ok=True)
-        with workers(at_once, scheduler) as who, LiveLine() as line:
-            line(_progress(wanted, done))
-            for hunt in hunts(tasks, who):
-                done[hunt.bug] = hunt
-                append(outcomes, hunt)
-                line("")
-                print_hunt(hunt)
-                line(_progress(wanted, done))
-    except OSError as e:
-        raise UsageError(f"cannot write to {folder}: {e.strerror}; pass another --results") from e
+        with writing_to(folder):
+            selftest = Selftest(folder, resume=resume)
+            results = selftest.results
+            for text in () if on_terminal else HEADER:
+                echo(text)
+            for result in (each for each in results.values() if each.bug in wanted):
+                print_result(result)
+            searches = [Search(target, bug, seed, budget_s) for bug in wanted]
+            with workers(at_once, scheduler) as executor, LiveLine() as line:
+                line(_progress(wanted, results))
+                for result in selftest.run(searches, executor):
+                    line("")
+                    print_result(result)
+                    line(_progress(wanted, results))
     except KeyboardInterrupt as e:
         raise Interrupted("interrupted; to continue, repeat the command with --resume") from e
     if on_terminal:
-        print_selftest(target, [done[bug] for bug in wanted])
-    return int(any(done[bug].found is (bug == NO_BUG) for bug in wanted))
+        print_selftest(target, [results[bug] for bug in wanted])
+    return int(any(results[bug].found is (bug == NO_BUG) for bug in wanted))
 
 
 def _progress(wanted: Sequence[str], done: Container[str]) -> str:
@@ -130,11 +123,12 @@ def _progress(wanted: Sequence[str], done: Container[str]) -> str:
     return f"fuzzing: {len(wanted) - len(left)} of {len(wanted)} done; left: {', '.join(left)}"
 
 
-def row(hunt: Hunt) -> str:
+def row(result: SearchResult) -> str:
     """Return a row of the table."""
-    found = "yes" if hunt.found else "no"
-    why = ", ".join(hunt.claims) or " ".join(hunt.error.split())
-    why = f"invalid for a reason other than the bug: {hunt.command}" if hunt.accused else why
-    cells = (f"`{hunt.bug}`", found, why, hunt.runs, hunt.unknown, hunt.cpu_s,
-             hunt.hits)  # fmt: skip
+    found = "yes" if result.found else "no"
+    why = ", ".join(result.claims) or " ".join(result.error.split())
+    if result.accused:
+        why = f"invalid for a reason other than the bug: {result.command}"
+    cells = (f"`{result.bug}`", found, why, result.runs, result.unknown, result.cpu_s,
+             result.hits)  # fmt: skip
     return f"| {' | '.join(map(str, cells))} |"

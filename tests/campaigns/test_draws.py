@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.hunt.generator import SpecGenerator
 from harness.db import hunting_of
 from harness.errors import UsageError
 from harness.nemesis import catalogue
@@ -22,7 +22,7 @@ WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
 def drawn(target: str, count: int, **given: Any) -> list[Spec]:
-    draws = Draws(target, 1, given)
+    draws = SpecGenerator(target, 1, given)
     return [draws.next() for _ in range(count)]
 
 
@@ -116,7 +116,7 @@ def test_all_leaves_real_servers_time_to_elect() -> None:
 
 def test_a_seed_always_draws_the_same() -> None:
     assert drawn("memorydb", 60) == many("memorydb")[:60]
-    other = Draws("memorydb", 2)
+    other = SpecGenerator("memorydb", 2)
     others = [other.next().nemesis for _ in range(FIRST + 10)]
     assert others != [spec.nemesis for spec in many("memorydb")[: FIRST + 10]]
 
@@ -144,7 +144,7 @@ def test_what_is_given_stays() -> None:
 
 def test_a_target_that_can_not_be_run_is_refused() -> None:
     with pytest.raises(UsageError, match="cannot be simulated"):
-        Draws("redis", 0)
+        SpecGenerator("redis", 0)
     with pytest.raises(UsageError, match="needs at least two shards"):
         drawn("memorydb", 1, nemesis="move-slots", options={"shards": "1"})
 

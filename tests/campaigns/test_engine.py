@@ -11,24 +11,24 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaigns.hunt.campaign import FILE, RUNS, Asked, Found, Hunt, begun
-from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.engine import Executor
+from harness.campaigns.hunt.campaign import LOG, STATE, Hunt, HuntOptions, HuntState
+from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.outcome import Outcome, Signature
-from harness.campaigns.workers import Workers
 from harness.errors import UsageError
 from harness.spec import Spec
 
 LOST = ("linearizable", "a write is lost")
 
 
-class Heard:
+class Listener:
     def __init__(self) -> None:
         self.groups: list[str] = []
 
-    def goes_on(self, found: Found, shrinking: int) -> None:
+    def on_progress(self, found: HuntState, shrinking: int) -> None:
         pass
 
-    def grouped(self, group, report: Path) -> None:
+    def on_group(self, group, report: Path) -> None:
         self.groups.append(group.what)
 
 
@@ -40,7 +40,9 @@ class Scripted(ThreadPoolExecutor):
         self._answer = answer
         self._rng = random.Random(seed)
 
-    def submit(self, alone, work, spec):
+    def submit(self, call):
+        _, spec = call.args
+
         def run() -> tuple[Outcome, bytes]:
             time.sleep(self._rng.random() / 300)
             return self._answer(spec), b""
@@ -60,7 +62,7 @@ class Counting:
         self.seed += 1000
         return Spec(seed=self.seed)
 
-    def ended(self, number, spec, reached) -> None:
+    def record(self, number, spec, reached) -> None:
         pass
 
 
@@ -71,19 +73,26 @@ def outcome(spec: Spec) -> Outcome:
 
 
 def hunt(
-    folder: Path, count: int = 3, answer=outcome, seed: int = 0, found: Found | None = None, **asked
-) -> Found:
+    folder: Path,
+    count: int = 3,
+    answer=outcome,
+    seed: int = 0,
+    found: HuntState | None = None,
+    **asked,
+) -> HuntState:
     if found is None:
         asked = {"runs": 30, "shrinks": False, **asked}
-        found = Found(asked=Asked(spec=Spec(), fixed=[], simulated=True, **asked))
+        found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **asked))
     folder.mkdir(exist_ok=True)
     with Scripted(count, answer, seed) as executor:
-        return Hunt(found, folder, Counting(), Heard()).go(Workers(executor, lambda: count))
+        return Hunt(found, folder, Counting(), Listener()).run(
+            Executor(executor.submit, lambda: count)
+        )
 
 
 def runs(folder: Path) -> dict[int, int]:
     """Return the seed of each run by its number."""
-    lines = [json.loads(line) for line in (folder / RUNS).read_text().splitlines()]
+    lines = [json.loads(line) for line in (folder / LOG).read_text().splitlines()]
     assert len(lines) == len({line["number"] for line in lines})
     return {line["number"]: line["outcome"]["spec"]["seed"] for line in lines}
 
@@ -139,12 +148,12 @@ def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
     """c9740fa9 wrote no ids, and had one group for each kind."""
     signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
     before = hunt(tmp_path, answer=failing(*signatures, with_ids=False), runs=8)
-    stored = json.loads((tmp_path / FILE).read_text())
+    stored = json.loads((tmp_path / STATE.name).read_text())
     stored["asked"]["runs"] = 16
     for group in stored["groups"]:
         del group["id"], group["cause"], group["by_kind"]
-    (tmp_path / FILE).write_text(json.dumps(stored))
-    after = hunt(tmp_path, answer=failing(*signatures), found=begun(tmp_path))
+    (tmp_path / STATE.name).write_text(json.dumps(stored))
+    after = hunt(tmp_path, answer=failing(*signatures), found=STATE.read(tmp_path))
     assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
         group.folder for group in before.groups
     }
@@ -162,12 +171,15 @@ def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -
         return Outcome(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)
 
     folder.mkdir(exist_ok=True)
-    found = Found(asked=Asked(spec=Spec(), fixed=[], simulated=True, runs=runs))
+    found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=runs))
     with Scripted(count, answer, count) as executor:
-        Hunt(found, folder, Draws("memorydb" if given else "redis-model", 3, given), Heard()).go(
-            Workers(executor, lambda: count)
-        )
-    lines = map(json.loads, (folder / RUNS).read_text().splitlines())
+        Hunt(
+            found,
+            folder,
+            SpecGenerator("memorydb" if given else "redis-model", 3, given),
+            Listener(),
+        ).run(Executor(executor.submit, lambda: count))
+    lines = map(json.loads, (folder / LOG).read_text().splitlines())
     return {line["number"]: line["outcome"]["spec"] for line in lines}
 
 
@@ -188,22 +200,22 @@ def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> Non
     whole, killed = tmp_path / "whole", tmp_path / "killed"
     hunt(whole)
     hunt(killed, runs=12)
-    lines = (killed / RUNS).read_text().splitlines()
+    lines = (killed / LOG).read_text().splitlines()
     kept = [line for line in lines if json.loads(line)["number"] != 5][:-1]
-    (killed / RUNS).write_text("\n".join([*kept, lines[0][:40]]))
+    (killed / LOG).write_text("\n".join([*kept, lines[0][:40]]))
     made: list[int] = []
 
     def counted(spec: Spec) -> Outcome:
         made.append(spec.seed)
         return outcome(spec)
 
-    found = begun(killed)
+    found = STATE.read(killed)
     assert found.asked.runs == 12
-    found.asked = Asked(spec=Spec(), fixed=[], simulated=True, runs=30, shrinks=False)
+    found.asked = HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=30, shrinks=False)
     done = hunt(killed, answer=counted, found=found)
     assert len(made) == 30 - len(kept)
     assert runs(killed) == runs(whole)
-    assert done.verdicts == begun(whole).verdicts
+    assert done.verdicts == STATE.read(whole).verdicts
     assert done.groups[0].times == 10
     commands = (killed / done.groups[0].folder / "again.txt").read_text().splitlines()
     assert len(commands) == 10
@@ -254,6 +266,6 @@ def test_without_a_verdict_nothing_is_proved(tmp_path: Path) -> None:
 )  # fmt: skip
 def test_a_folder_that_is_no_hunt_is_refused(tmp_path: Path, text: str | None, said: str) -> None:
     if text is not None:
-        (tmp_path / FILE).write_text(text)
+        (tmp_path / STATE.name).write_text(text)
     with pytest.raises(UsageError, match=said):
-        begun(tmp_path)
+        STATE.read(tmp_path)

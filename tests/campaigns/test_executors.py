@@ -11,32 +11,34 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import BrokenExecutor, CancelledError
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from harness.campaigns.workers import Workers, alone, each, workers
+from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.workers import isolated, run_process, workers
 from harness.cli.commands import run_command
 from harness.errors import UsageError
 
 
 @pytest.fixture
-def two() -> Iterator[Workers]:
+def two() -> Iterator[Executor]:
     with workers(2) as made:
         yield made
 
 
-def test_a_process_makes_one_call_after_the_other(two: Workers) -> None:
-    first = two.executor.submit(alone, os.getpid).result()
+def test_a_process_makes_one_call_after_the_other(two: Executor) -> None:
+    first = two.submit(partial(isolated, os.getpid)).result()
     assert first != os.getpid()
-    assert two.executor.submit(alone, os.getpid).result() == first
-    assert two.count() == 2
+    assert two.submit(partial(isolated, os.getpid)).result() == first
+    assert two.capacity() == 2
 
 
-def test_errors_come_back(two: Workers) -> None:
+def test_errors_come_back(two: Executor) -> None:
     with pytest.raises(ValueError, match="invalid literal"):
-        two.executor.submit(alone, int, "x").result()
-    assert two.executor.submit(alone, int, "7").result() == 7
+        two.submit(partial(isolated, int, "x")).result()
+    assert two.submit(partial(isolated, int, "7")).result() == 7
 
 
 def die_once(mark: str) -> str:
@@ -49,21 +51,22 @@ def die_once(mark: str) -> str:
     return "survived"
 
 
-def test_a_call_whose_process_dies_is_made_again(two: Workers, tmp_path: Path) -> None:
-    assert two.executor.submit(alone, die_once, str(tmp_path / "mark")).result() == "done"
+def test_a_call_whose_process_dies_is_made_again(two: Executor, tmp_path: Path) -> None:
+    assert two.submit(partial(isolated, die_once, str(tmp_path / "mark"))).result() == "done"
 
 
-def test_each_task_comes_back_with_its_result(two: Workers) -> None:
-    assert dict(each(two, int, ["3", "1", "2"])) == {"3": 3, "1": 1, "2": 2}
+def test_each_task_comes_back_with_its_result(two: Executor) -> None:
+    jobs = (Job(text, partial(isolated, int, text)) for text in "312")
+    assert {key: future.result() for key, future in execute(jobs, two)} == {"3": 3, "1": 1, "2": 2}
 
 
-def test_a_process_that_dies_takes_only_its_own_call_with_it(two: Workers) -> None:
-    sleeping = two.executor.submit(alone, time.sleep, 0.5)
-    dying = two.executor.submit(alone, signal.raise_signal, signal.SIGKILL)
+def test_a_process_that_dies_takes_only_its_own_call_with_it(two: Executor) -> None:
+    sleeping = two.submit(partial(isolated, time.sleep, 0.5))
+    dying = two.submit(partial(isolated, signal.raise_signal, signal.SIGKILL))
     with pytest.raises(BrokenExecutor, match="process exited unexpectedly: SIGKILL"):
         dying.result()
     assert sleeping.result() is None
-    assert two.executor.submit(alone, int, "7").result() == 7
+    assert two.submit(partial(isolated, int, "7")).result() == 7
 
 
 def sleep_forever(started: Path) -> None:
@@ -74,7 +77,7 @@ def sleep_forever(started: Path) -> None:
 def test_what_runs_at_the_end_is_stopped(tmp_path: Path) -> None:
     threads = set(threading.enumerate())
     with workers(1) as made:
-        future = made.executor.submit(alone, sleep_forever, tmp_path / "started")
+        future = made.submit(partial(isolated, sleep_forever, tmp_path / "started"))
         while not (tmp_path / "started").exists():
             assert not future.done()
             time.sleep(0.01)
@@ -83,13 +86,28 @@ def test_what_runs_at_the_end_is_stopped(tmp_path: Path) -> None:
     assert set(threading.enumerate()) <= threads
 
 
+def test_a_command_in_flight_at_the_end_receives_sigint(tmp_path: Path) -> None:
+    started = tmp_path / "started"
+    program = (
+        "import signal, sys, time; signal.signal(signal.SIGINT, lambda *_: sys.exit(7));"
+        f"time.sleep(0.1); open({str(started)!r}, 'w'); time.sleep(60)"
+    )
+    with workers(1) as executor:
+        future = executor.submit(partial(run_process, [sys.executable, "-c", program], os.environ))
+        while not started.exists():
+            assert not future.done()
+            time.sleep(0.01)
+    assert future.result() == (7, "", "")
+
+
 def test_a_process_ends_with_the_one_that_has_started_it() -> None:
     """However that ends, and whatever it does."""
     call = "import os, time; os.write(2, b'%d\\n' % os.getpid()); time.sleep(60)"
     text = (
-        "from harness.campaigns.workers import alone, workers\n"
+        "from harness.campaigns.workers import isolated, workers\n"
+        "from functools import partial\n"
         "with workers(1) as made:\n"
-        f"    made.executor.submit(alone, exec, {call!r}).result()\n"
+        f"    made.submit(partial(isolated, exec, {call!r})).result()\n"
     )
     started = subprocess.Popen([sys.executable, "-c", text], stderr=subprocess.PIPE, text=True)
     with started:

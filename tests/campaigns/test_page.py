@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from harness.campaigns.hunt import page
-from harness.campaigns.hunt.campaign import RUNS, Asked, Ended, Found, Hunt
+from harness.campaigns.hunt.campaign import LOG, Hunt, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import Group
-from harness.campaigns.journal import append
+from harness.campaigns.journal import append_entry
 from harness.campaigns.outcome import Outcome
 from harness.cli import hunt, run_command
 from harness.spec import Spec
@@ -30,12 +30,12 @@ def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
     (folder / group.folder / "test_it.py").write_text("def test_it():\n    pass\n")
     runs = [("set", True), ("set", False), ("bank", False), ("bank", False)]
     for number, (workload, valid) in enumerate(runs):
-        append(
-            folder / RUNS, Ended(number, 1, Outcome(spec=Spec(workload=workload), verdict=valid))
+        append_entry(
+            folder / LOG, RunEntry(number, 1, Outcome(spec=Spec(workload=workload), verdict=valid))
         )
-    asked = Asked(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
+    asked = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
     verdicts = {"valid": 1, "invalid": 3, "unknown": 0}
-    page.write_page(Found(asked=asked, verdicts=verdicts, spent_s=4, groups=[group]), folder)
+    page.write_page(HuntState(asked=asked, verdicts=verdicts, spent_s=4, groups=[group]), folder)
     return folder / page.PAGE
 
 
@@ -77,9 +77,9 @@ def test_the_command_on_the_page_repeats_the_hunt(
     options: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Options that were set to their defaults stay fixed, and omitted ones stay random."""
-    asked: list[Asked] = []
+    asked: list[HuntOptions] = []
 
-    def plan_only(found: Found, *_: object) -> Found:
+    def plan_only(found: HuntState, *_: object) -> HuntState:
         asked.append(found.asked)
         return found
 
@@ -95,7 +95,7 @@ def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_pat
         raise KeyboardInterrupt
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Hunt, "_begin", interrupt)
+    monkeypatch.setattr(Hunt, "_jobs", interrupt)
     run_command(["hunt", "--target", "memorydb", "--at-once", "1"])
     (path,) = tmp_path.glob(f"results/hunt/2*/{page.PAGE}")
     assert "Interrupted. No run was conclusive" in text_of(path)

@@ -15,8 +15,8 @@ from unittest import mock
 import pytest
 import redis
 
-from harness.campaigns.hunt.campaign import Found
-from harness.campaigns.hunt.generator import NOWHERE, Draws
+from harness.campaigns.hunt.campaign import HuntState
+from harness.campaigns.hunt.generator import NOWHERE, SpecGenerator
 from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
 from harness.running.assembly import assemble
@@ -206,7 +206,7 @@ def test_a_hunt_generates_runs_that_suit_the_system(
     """Faults and workloads are left to the hunt. Its runs are planned, but not started."""
     specs: list[Spec] = []
 
-    def plan_only(found: Found, folder: Path, draws: Draws, _: object) -> mock.Mock:
+    def plan_only(found: HuntState, folder: Path, draws: SpecGenerator, _: object) -> mock.Mock:
         specs.extend(draws.next() for _ in range(24))
         return mock.Mock(go=lambda _: found)
 

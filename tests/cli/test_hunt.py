@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaigns.hunt.campaign import Found
-from harness.campaigns.hunt.generator import Draws
+from harness.campaigns.hunt.campaign import HuntState
+from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.groups import _marker, _regression_test
 from harness.cli import hunt
 from harness.cli.commands import run_command
@@ -189,8 +189,8 @@ def test_a_hunt_plans_runs_in_an_environment_that_suits_its_target(
 ) -> None:
     specs: list[Spec] = []
 
-    def plan_only(found: Found, *_: object) -> Found:
-        draws = Draws(found.asked.spec.target, 1, found.asked.given)
+    def plan_only(found: HuntState, *_: object) -> HuntState:
+        draws = SpecGenerator(found.asked.spec.target, 1, found.asked.fixed_values)
         specs.extend(draws.next() for _ in range(3))
         return found
 
@@ -209,7 +209,7 @@ def test_the_weaknesses_of_redis_do_not_excuse_a_server_of_the_users() -> None:
 def test_running_servers_are_hunted_without_options(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("targets.replicated.vanilla.with_replicas", lambda given, _: given)
     given = {"environment": "external", "addresses": "/nonexistent/redis.sock"}
-    assert Draws("redis", 1, given).next().options == {}
+    assert SpecGenerator("redis", 1, given).next().options == {}
 
 
 @pytest.mark.real

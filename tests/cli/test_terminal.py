@@ -20,15 +20,17 @@ import msgspec
 import pytest
 
 from harness import pipeline
-from harness.campaigns import away
 from harness.campaigns.hunt import campaign
-from harness.campaigns.hunt.campaign import Asked, Found
+from harness.campaigns.hunt.campaign import HuntOptions, HuntState
 from harness.campaigns.hunt.groups import PROGRESS, Group
-from harness.campaigns.selftest import Hunt
+from harness.campaigns.matrix import run_matrix
+from harness.campaigns.selftest import SearchResult
+from harness.campaigns.workers import pack
 from harness.cli import interrupts, matrix, run_command, screen, text
 from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
 from harness.cli.outputs import Outputs
 from harness.cli.run_output import print_verdict
+from harness.errors import UsageError
 from harness.history.record import Verdict
 from harness.results import Run, find_run
 from harness.results.listing import entries
@@ -197,14 +199,16 @@ def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path
     command = invalid.read_record().command
     group = Group(claim="set", kind="set", folder="set", headline="A lost write", command=command,
                   number=0, spent_s=1.0, times=2)  # fmt: skip
-    asked = Asked(spec=invalid.read_record().spec, fixed=[], simulated=True)
-    found = Found(asked=asked, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group])
+    asked = HuntOptions(spec=invalid.read_record().spec, fixed=[], simulated=True)
+    found = HuntState(
+        asked=asked, verdicts={"valid": 1, "invalid": 2, "unknown": 0}, groups=[group]
+    )
     lines = shown_by(lambda: print_hunt(found, folder))
     assert closing(lines).startswith("invalid redis-model, 3 runs in 0 s: 1 valid, 2 invalid")
     assert "A lost write" in closing(lines)
     assert f"again     {command}" in lines
 
-    hunts = [Hunt(bug="a", found=True, claims=["set"]), Hunt(bug="b", found=False)]
+    hunts = [SearchResult(bug="a", found=True, claims=["set"]), SearchResult(bug="b", found=False)]
     assert shown_by(lambda: print_bug(hunts[1]))[0].startswith("missed    b: triggered 0 times")
     lines = shown_by(lambda: print_selftest("memorydb", hunts))
     assert closing(lines) == "failed memorydb: found 1 of 2 deliberate bugs Not found: b."
@@ -215,14 +219,14 @@ def test_an_interrupted_hunt_is_never_valid(
     folder: Path, monkeypatch: pytest.MonkeyPatch, verdict: str
 ) -> None:
     def interrupted(hunt: campaign.Hunt, workers: object) -> None:
-        hunt._found.verdicts["valid"] = 3
+        hunt._state.verdicts["valid"] = 3
         if verdict == "invalid":
-            hunt._found.groups = [Group(claim="set", kind="set", folder="set", headline="Lost",
+            hunt._state.groups = [Group(claim="set", kind="set", folder="set", headline="Lost",
                                         command="harness run", number=0, spent_s=1.0)]  # fmt: skip
-        hunt._write()
+        campaign.STATE.write(hunt._folder, hunt._state)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(campaign.Hunt, "go", interrupted)
+    monkeypatch.setattr(campaign.Hunt, "run", interrupted)
     code, lines = printed("hunt --target redis-model --at-once 1")
     assert code == 130
     assert re.search(f"{RULE} {verdict} redis-model, 3 runs .* Interrupted. ", words(lines))
@@ -245,11 +249,11 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
 
 
 def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -> None:
-    def first_only(futures: dict, total: int, *, quiet: bool) -> Iterator[object]:
-        yield next(iter(futures))
+    def first_only(*arguments: object) -> Iterator[object]:
+        yield next(run_matrix(*arguments))
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(matrix, "_with_progress", first_only)
+    monkeypatch.setattr(matrix, "run_matrix", first_only)
     options = "--target redis-model --seeds 2 --jobs 1 -- --env simulated --time-limit 1"
     code, lines = printed(f"matrix {options}")
     assert code == 130
@@ -261,7 +265,7 @@ def test_a_hunt_shows_the_progress_of_minimizing(
 ) -> None:
     progress = folder / "set" / PROGRESS
     progress.parent.mkdir()
-    found = Found(asked=Asked(spec=invalid.read_record().spec, fixed=[], simulated=True))
+    found = HuntState(asked=HuntOptions(spec=invalid.read_record().spec, fixed=[], simulated=True))
 
     def shrink(run: Run, into: Run, say: Callable[[str], None]) -> None:
         say("attempt 7: 2 faults")
@@ -269,14 +273,14 @@ def test_a_hunt_shows_the_progress_of_minimizing(
         while "minimizing 1 failure (attempt 7)  " not in stream.getvalue():
             assert time.monotonic() < deadline
             time.sleep(0.01)
-        raise away.UsageError("the run does not fail again")
+        raise UsageError("the run does not fail again")
 
-    monkeypatch.setattr(away, "shrink", shrink)
+    monkeypatch.setattr(campaign, "shrink", shrink)
     monkeypatch.setattr(text, "QUIET_S", 0)
     monkeypatch.setattr(text, "TICK_S", 0.01)
     with terminal() as stream, text.LiveLine() as line:
-        HuntProgress(line, folder).goes_on(found, 1)
-        assert away.smaller(away.packed(progress.parent), None, progress) is None
+        HuntProgress(line, folder).on_progress(found, 1)
+        assert campaign.shrink_job(pack(progress.parent), None, progress) is None
     assert not progress.exists()
 
 

@@ -416,7 +416,7 @@ def test_a_command_that_is_not_run_is_resolved(
         else:
             given = {p.name: context.params[p.name] for p in run.command.params
                      if p.expose_value and p.name not in hunt.OWN}  # fmt: skip
-            resolve(hunt._asked(seed=1, **given).spec)
+            resolve(hunt._hunt_options(seed=1, **given).spec)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaigns.hunt.campaign import begun
+from harness.campaigns.hunt.campaign import STATE
 from harness.cli import run_command
 from harness.results import Run
 from tests.stored import SAFELY
@@ -27,17 +27,17 @@ def hunt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_a_resumed_hunt_adds_its_failure_to_the_stored_group(hunt: Path) -> None:
-    (before,) = begun(hunt).groups
+    (before,) = STATE.read(hunt).groups
     runs = (hunt / "runs.jsonl").read_text()
     assert run_command(["hunt", "--resume", str(hunt), "--runs", "3", "--at-once", "1"]) == 1
-    (after,) = begun(hunt).groups
+    (after,) = STATE.read(hunt).groups
     assert (before.times, after.times) == (2, 3)
     assert (after.folder, after.command) == (before.folder, before.command)
     assert json.loads((hunt / "runs.jsonl").read_text().removeprefix(runs))["number"] == 2
 
 
 def test_the_stored_failure_is_invalid_and_its_command_reproduces_it(hunt: Path) -> None:
-    (group,) = begun(hunt).groups
+    (group,) = STATE.read(hunt).groups
     for name in ("found", "shrunk"):
         assert run_command(["check", str(hunt / group.folder / name)]) == 1
     assert run_command(shlex.split(group.command)[1:]) == 1

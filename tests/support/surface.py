@@ -51,11 +51,11 @@ OURS = ("harness", "targets")
 PLUGIN = "consistency_harness.pytest_plugin"
 SERVERS = ("targets.memorydb_py", "targets.redis_model", "targets.replicated.redis_model")
 TYPED_JSON = {
-    "hunt.json": "harness.campaigns.hunt.campaign.Found",
-    "runs.jsonl": "harness.campaigns.hunt.campaign.Ended",
-    "matrix.json": "harness.campaigns.matrix.Progress",
+    "hunt.json": "harness.campaigns.hunt.campaign.HuntState",
+    "runs.jsonl": "harness.campaigns.hunt.campaign.RunEntry",
+    "matrix.json": "harness.campaigns.matrix.MatrixState",
     "failed.json": "harness.results.listing.Entry",
-    "selftest.jsonl": "harness.campaigns.selftest.Hunt",
+    "selftest.jsonl": "harness.campaigns.selftest.SearchResult",
     "bench.json": "harness.redis.bench.measure.Results",
     "up --json": "harness.testing.controller.Described",
     "fault --json": "harness.testing.controller.Begun",

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaigns.hunt.generator import Draws
-from harness.campaigns.selftest import Task, hunt
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.selftest import Search, find_bug
 from harness.cli.commands import run_command
 from harness.cli.selftest import row
 from harness.errors import UsageError
@@ -147,7 +147,7 @@ def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: s
 @pytest.fixture(params=seeds(1))
 def scripted_hunt(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Task:
+) -> Search:
     """A hunt for reads-not-held with one run, in which the primary is partitioned and killed."""
     plan = tmp_path / "plan.json"
     plan.write_bytes(msgspec.json.encode({"plan": [CRASH], "operations": UNCOMMITTED_WRITE}))
@@ -156,23 +156,23 @@ def scripted_hunt(
         plan=str(plan), time_limit_s=2.5, keys=0, options={"lease-ms": "500", "backoff-ms": "800"},
     )  # fmt: skip
     specs = [spec]
-    monkeypatch.setattr(Draws, "next", lambda draws: specs.pop())
-    return Task("memorydb", "reads-not-held", request.param, 60.0, tmp_path)
+    monkeypatch.setattr(SpecGenerator, "next", lambda draws: specs.pop())
+    return Search("memorydb", "reads-not-held", request.param, 60.0)
 
 
 def test_a_run_that_is_invalid_without_the_bug_does_not_count_for_it(
-    scripted_hunt: Task, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A bug whose own code failed was found, as no node served any more."""
     uncounted = OF_MEMORYDB["reads-not-held"]._replace(broken=lambda right, hit, *given: 0)
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", uncounted)
-    outcome = hunt(scripted_hunt)
+    outcome = find_bug(scripted_hunt, tmp_path)
     assert (outcome.found, outcome.accused, outcome.hits) == (False, True, 0)
     assert "invalid for a reason other than the bug: harness run " in row(outcome)
 
 
 def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effects(
-    scripted_hunt: Task, monkeypatch: pytest.MonkeyPatch
+    scripted_hunt: Search, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def harmless(right, hit, *given):
         hit()
@@ -182,7 +182,7 @@ def test_nor_does_one_that_is_invalid_for_another_reason_while_the_bug_has_effec
     monkeypatch.setitem(OF_MEMORYDB, "reads-not-held", bug)
     take_out = plant(OF_MEMORYDB["reply-before-commit"], lambda: None)
     try:
-        outcome = hunt(scripted_hunt)
+        outcome = find_bug(scripted_hunt, tmp_path)
     finally:
         take_out()
     assert (outcome.found, outcome.accused) == (False, True)

@@ -1,46 +1,54 @@
-"""Hunts violations of a target: draws runs, has them made, and groups what they violate.
+"""The campaign of a hunt: generates runs, groups their failures, and minimizes one per group.
 
-A hunt is in its folder: `hunt.json` has what was asked and what was found, `runs.jsonl` a line for
-each run that has ended, and each group has a folder, see `groups`. What has ended is
-written at once, and in an order that lets a hunt that was killed go on.
-
-What run n is does not depend on the order in which runs end: it is drawn only when those that it
-learns from have ended. A hunt that goes on draws all runs again, and skips those that have ended.
+`hunt.json` has the options and the totals, `runs.jsonl` has a line for each completed run, and each
+group has a folder (see `groups`). A run's files are stored before its line, and the totals are
+recomputed from the lines, so a hunt can be resumed after a kill at any moment.
 """
 
 from __future__ import annotations
 
+import contextlib
+import tempfile
 import time
-from collections.abc import Sequence
-from concurrent.futures import FIRST_COMPLETED, CancelledError, Future, wait
+from collections.abc import Iterator
+from concurrent.futures import CancelledError, Future
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import msgspec
 
-from harness.campaigns import away
+from harness import pipeline
+from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, Group, Groups
-from harness.campaigns.journal import append, recall
-from harness.campaigns.outcome import Outcome
-from harness.campaigns.workers import GONE, Workers, alone
+from harness.campaigns.journal import StateFile, append_entry, read_entries
+from harness.campaigns.outcome import Outcome, Signature, outcome_of, run_one
+from harness.campaigns.shrinking.shrink import shrink
+from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import Unreachable, UsageError
 from harness.inputs.code import said
-from harness.inputs.files import to_utf8
-from harness.results import write_json
+from harness.results import Run
 from harness.spec import Spec
 from harness.verdicts import CODES, UNKNOWN, WORDS, Valid
 
-FILE, RUNS = "hunt.json", "runs.jsonl"
+LOG: Final = "runs.jsonl"
 FORMAT: Final = 1
-CRASHES_KEPT: Final = 10
+MAX_STORED_CRASHES: Final = 10
 VERDICTS = tuple(WORDS.values())
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True):
-    """What is hunted. `spec`: with the seed of the hunt; `fixed`: those of its fields that are not
-    drawn. `runs`, `for_s`: the budget, None for no such limit; of CPU time for simulated runs, else
-    of the clock. `until_invalid`: end with the first failure. `shrinks`: shrink the first of each
-    group."""
+class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The user's request.
+
+    Attributes:
+        spec: Has the seed of the hunt, and the values of the `fixed` fields.
+        fixed: The fields of `spec` that are not randomized.
+        runs: The maximum number of runs.
+        for_s: The time budget: CPU time for simulated runs, otherwise wall-clock time.
+        until_invalid: Whether to stop at the first failure.
+        shrinks: Whether to minimize the first failure of each group.
+    """
 
     spec: Spec
     fixed: list[str]
@@ -51,17 +59,22 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     shrinks: bool = True
 
     @property
-    def given(self) -> dict[str, Any]:
+    def fixed_values(self) -> dict[str, Any]:
         return {name: getattr(self.spec, name) for name in self.fixed}
 
 
-class Found(msgspec.Struct, kw_only=True):
-    """The content of `hunt.json`. `verdicts`: how many runs had each. `error`: the last one that
-    ended a run without a verdict. `spent_s`: of the budget. `crashed`: how many runs outside the
-    groups had a process that ended by itself."""
+class HuntState(msgspec.Struct, kw_only=True):
+    """The content of `hunt.json`.
+
+    Attributes:
+        verdicts: The number of runs with each verdict.
+        error: The most recent error that left a run without a verdict.
+        spent_s: The part of the time budget that is used.
+        crashed: The number of runs outside the groups in which a process exited unexpectedly.
+    """
 
     format: int = FORMAT
-    asked: Asked
+    asked: HuntOptions
     verdicts: dict[str, int] = msgspec.field(default_factory=lambda: dict.fromkeys(VERDICTS, 0))
     error: str = ""
     spent_s: float = 0.0
@@ -87,179 +100,187 @@ class Found(msgspec.Struct, kw_only=True):
         return CODES[self.verdict()]
 
 
-class Ended(msgspec.Struct, frozen=True):
-    """A line of `runs.jsonl`. `number`: of the run, in the order in which they are drawn.
-    `spent_s`: of the budget, when it had ended."""
+STATE: Final = StateFile(
+    command="hunt",
+    content=HuntState,
+    format=FORMAT,
+    unreadable="not a results folder of `harness hunt`: cannot read hunt.json: {}",
+    malformed="hunt.json is not a valid state file of `harness hunt`: {}",
+    too_new="written by a later version of harness (format {}); update harness",
+)
+
+
+class RunEntry(msgspec.Struct, frozen=True):
+    """A line of `runs.jsonl`.
+
+    Attributes:
+        number: The position of the run in the order of generation, from 0.
+        spent_s: The part of the time budget that was used when the run finished.
+    """
 
     number: int
     spent_s: float
     outcome: Outcome
 
 
-class DrawsRuns(Protocol):
-    """Draws what to run next, as `harness.campaigns.hunt.generator.Draws` does."""
-
-    def is_ready(self) -> bool: ...
-
-    def next(self) -> Spec: ...
-
-    def ended(self, number: int, spec: Spec, reached: Sequence[str]) -> None: ...
-
-
 class Listener(Protocol):
-    """Hears of a hunt: how it goes on, and of each group, again when it was shrunk. `shrinking`:
-    how many groups are."""
+    def on_progress(self, state: HuntState, shrinking: int) -> None:
+        """Is called after each job. `shrinking` is the number of groups being minimized."""
 
-    def goes_on(self, found: Found, shrinking: int) -> None: ...
-
-    def grouped(self, group: Group, report: Path) -> None: ...
+    def on_group(self, group: Group, report: Path) -> None:
+        """Is called for a new group, and again when the group has been minimized."""
 
 
 class Hunt:
-    """A hunt in its folder, which goes on if it has begun. `found`: what it has come to. `draws`:
-    has drawn nothing yet."""
+    """A new or resumed hunt. The key of a job is the number of a run, or the signature of the group
+    to minimize. `generator` must be unused: a resumed hunt generates all its runs again."""
 
-    def __init__(self, found: Found, folder: Path, draws: DrawsRuns, listener: Listener) -> None:
-        asked = found.asked
-        self._folder = folder
-        self._draws, self._drawn = draws, 0
-        self._listener = listener
+    def __init__(
+        self, state: HuntState, folder: Path, generator: SpecGenerator, listener: Listener
+    ) -> None:
+        self._options, self._folder = state.asked, folder
+        self._generator, self._listener = generator, listener
+        self._state = HuntState(asked=state.asked)
         self._groups = Groups(folder)
-        self._running: dict[Future[Any], tuple[int, Spec] | Group] = {}
-        self._found = Found(asked=asked)
-        before = recall(folder / RUNS, Ended)
-        for ended in before:
-            self._count(ended)
-        tried = {group.folder: group.shrunk for group in found.groups}
+        self._specs: dict[int, Spec] = {}  # of the runs in flight
+        self._shrink_queue: list[Signature] = []
+        self._shrinking = 0  # queued or in flight
+        entries = read_entries(folder / LOG, RunEntry)
+        for entry in entries:
+            self._count(entry)
+        self._completed = {entry.number for entry in entries}
+        shrunk = {group.folder: group.shrunk for group in state.groups}
         for group in self._groups:
-            group.shrunk = group.shrunk or tried.get(group.folder)
-        self._done = {ended.number for ended in before}
-        self._earlier_s, self._began = self._found.spent_s, time.monotonic()
+            group.shrunk = group.shrunk or shrunk.get(group.folder)
+            self._queue_shrink(group)
+        self._earlier_s, self._started = self._state.spent_s, time.monotonic()
 
-    def go(self, workers: Workers) -> Found:
-        """Hunt until the budget is spent, and return what was found, earlier, too. Raises
-        `HarnessError`."""
-        self._write()
-        for group in self._groups:
-            self._shrink(workers, group)
-        while self._begin(workers):
-            for future in wait(self._running, return_when=FIRST_COMPLETED).done:
-                what = self._running.pop(future)
-                if isinstance(what, Group):
-                    self._shrunk(what, future)
-                else:
-                    self._ran(workers, *what, future)
-                self._write()
-            shrinking = sum(isinstance(what, Group) for what in self._running.values())
-            self._listener.goes_on(self._found, shrinking)
-        return self._found
+    def run(self, executor: Executor) -> HuntState:
+        """Hunt until the budget is spent, and return the final state. Raises `HarnessError`."""
+        STATE.write(self._folder, self._state)
+        for key, future in execute(self._jobs(), executor, completed=self._completed):
+            if isinstance(key, Signature):
+                self._finish_shrink(self._groups[key], future)
+            else:
+                self._finish_run(key, future)
+            STATE.write(self._folder, self._state)
+            self._listener.on_progress(self._state, self._shrinking)
+        return self._state
 
-    def _begin(self, workers: Workers) -> bool:
-        """Begin as many runs as there are workers; return whether anything runs."""
-        count = workers.count()
-        while len(self._running) < count and self._wants_more() and self._draws.is_ready():
-            number, spec = self._drawn, self._draws.next()
-            self._drawn += 1
-            if number not in self._done:
-                self._running[workers.executor.submit(alone, away.run, spec)] = number, spec
-        return bool(self._running)
+    def _jobs(self) -> Iterator[Job[int | Signature] | None]:
+        number = 0
+        while True:
+            if self._shrink_queue:
+                signature = self._shrink_queue.pop(0)
+                group = self._groups[signature]
+                files = pack(self._groups.first_run(group))
+                progress = (self._folder / group.folder / PROGRESS).absolute()
+                yield Job(signature, partial(isolated, shrink_job, files, signature, progress))
+            elif self._has_budget(number) and self._generator.is_ready():
+                spec = self._generator.next()
+                if number not in self._completed:
+                    self._specs[number] = spec
+                yield Job(number, partial(isolated, run_job, spec))
+                number += 1
+            else:
+                yield None
 
-    def _wants_more(self) -> bool:
-        asked = self._found.asked
+    def _has_budget(self, number: int) -> bool:
+        options = self._options
         return not (
-            (asked.until_invalid and len(self._groups))
-            or (asked.runs is not None and self._drawn >= asked.runs)
-            or (asked.for_s is not None and self._spent_s() >= asked.for_s)
+            (options.until_invalid and len(self._groups))
+            or (options.runs is not None and number >= options.runs)
+            or (options.for_s is not None and self._spent_s() >= options.for_s)
         )
 
     def _spent_s(self) -> float:
-        if self._found.asked.simulated:
-            return self._found.spent_s
-        return self._earlier_s + time.monotonic() - self._began
+        if self._options.simulated:
+            return self._state.spent_s
+        return self._earlier_s + time.monotonic() - self._started
 
-    def _shrink(self, workers: Workers, group: Group) -> None:
-        asked = self._found.asked
-        if asked.shrinks and asked.simulated and group.shrunk is None:
-            files = away.packed(self._groups.found(group))
-            what = self._groups.signature(group)
-            progress = (self._folder / group.folder / PROGRESS).absolute()
-            future = workers.executor.submit(alone, away.smaller, files, what, progress)
-            self._running[future] = group
+    def _queue_shrink(self, group: Group) -> None:
+        if self._options.shrinks and self._options.simulated and group.shrunk is None:
+            self._shrink_queue.append(self._groups.signature(group))
+            self._shrinking += 1
 
-    def _shrunk(self, group: Group, future: Future[bytes | None]) -> None:
+    def _finish_shrink(self, group: Group, future: Future[bytes | None]) -> None:
+        self._shrinking -= 1
+        files = None
         try:
             files = future.result()
-        except CancelledError:  # it is tried again when the hunt goes on
+        except CancelledError:  # --resume tries again
             return
-        except Exception as e:  # the run stays as it was found
-            files, self._found.error = (
-                None,
-                f"could not minimize the failing run for {group.what}: {said(e)}",
-            )
-        self._groups.shrink(group, files)
+        except Exception as e:  # the group keeps its first run
+            self._state.error = f"could not minimize the failing run for {group.what}: {said(e)}"
+        self._groups.store_shrunk(group, files)
         if files is not None:
-            self._listener.grouped(group, self._groups.report(group))
+            self._listener.on_group(group, self._groups.report(group))
 
-    def _ran(
-        self, workers: Workers, number: int, spec: Spec, future: Future[tuple[Outcome, bytes]]
-    ) -> None:
-        files = b""
+    def _finish_run(self, number: int, future: Future[tuple[Outcome, bytes]]) -> None:
+        spec, files = self._specs.pop(number), b""
         try:
             outcome, files = future.result()
         except CancelledError as e:
-            raise Unreachable(GONE) from e
+            raise Unreachable(SCHEDULER_LOST) from e
         except UsageError as e:
-            if not self._found.runs:  # the others will say the same
+            if not self._state.runs:  # every other run would fail in the same way
                 raise
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
-        except Exception as e:  # one run must not end a hunt
+        except Exception as e:  # one run must not end the hunt
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=said(e))
-        simulated = self._found.asked.simulated
-        spent_s = self._found.spent_s + outcome.cpu_s if simulated else self._spent_s()
-        ended = Ended(number, round(spent_s, 2), outcome)
-        group = self._count(ended, files)
-        append(self._folder / RUNS, ended)  # when its files are there
+        spent_s = self._spent_s() + (outcome.cpu_s if self._options.simulated else 0)
+        entry = RunEntry(number, round(spent_s, 2), outcome)
+        group = self._count(entry, files)
+        append_entry(self._folder / LOG, entry)
         if group is not None:
-            self._listener.grouped(group, self._groups.report(group))
-            self._shrink(workers, group)
+            self._listener.on_group(group, self._groups.report(group))
+            self._queue_shrink(group)
 
-    def _count(self, ended: Ended, files: bytes = b"") -> Group | None:
-        """Count a run; return its group if that is new."""
-        outcome, found = ended.outcome, self._found
-        self._draws.ended(ended.number, outcome.spec, outcome.reached)
-        found.verdicts[WORDS[outcome.verdict]] += 1
-        found.error = outcome.error or found.error
-        found.spent_s = ended.spent_s
+    def _count(self, entry: RunEntry, files: bytes = b"") -> Group | None:
+        """Add a run to the totals and store its files. Return its group if that is new."""
+        outcome, state = entry.outcome, self._state
+        self._generator.record(entry.number, outcome.spec, outcome.reached)
+        state.verdicts[WORDS[outcome.verdict]] += 1
+        state.error = outcome.error or state.error
+        state.spent_s = entry.spent_s
         if not outcome.violations:
-            found.crashed += outcome.crashed
-            if outcome.crashed and files and found.crashed <= CRASHES_KEPT:
-                self._groups.keep_crashed(outcome.spec.seed, files)
+            state.crashed += outcome.crashed
+            if outcome.crashed and files and state.crashed <= MAX_STORED_CRASHES:
+                self._groups.store_crashed(outcome.spec.seed, files)
             return None
-        group = self._groups.add(ended.number, outcome, ended.spent_s, files)
-        found.groups = list(self._groups)
+        group = self._groups.add(entry.number, outcome, entry.spent_s, files)
+        state.groups = list(self._groups)
         return group
 
-    def _write(self) -> None:
-        write_json(self._folder / FILE, self._found)
+
+# --- jobs, which run in a worker process
 
 
-def begun(folder: Path) -> Found:
-    """Return what a hunt in a folder has come to. Raises `UsageError`."""
-    path = folder / FILE
-    try:
-        found = msgspec.json.decode(to_utf8(path.read_bytes()), type=Found)
-    except OSError as e:
-        raise UsageError(
-            f"--resume {folder}: not a results folder of `harness hunt`: cannot read {FILE}: "
-            f"{e.strerror}"
-        ) from e
-    except (msgspec.MsgspecError, UnicodeError) as e:
-        raise UsageError(
-            f"--resume {folder}: {FILE} is not a valid state file of `harness hunt`: {e}"
-        ) from e
-    if found.format > FORMAT:
-        raise UsageError(
-            f"--resume {folder}: written by a later version of harness (format {found.format}); "
-            "update harness"
-        )
-    return found
+def run_job(spec: Spec) -> tuple[Outcome, bytes]:
+    """Return the outcome of a run, and its files if it failed or a process crashed."""
+    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+        outcome = run_one(spec, Path(folder) / "run")
+        is_notable = outcome.violations or outcome.crashed
+        return outcome, pack(Path(outcome.folder)) if is_notable else b""
+
+
+def shrink_job(files: bytes, signature: Signature, progress: Path) -> bytes | None:
+    """Minimize a run, and return the files of the result if it still has the signature. The file
+    `progress` holds the progress line meanwhile."""
+
+    def write_progress(text: str) -> None:
+        with contextlib.suppress(OSError):  # a remote worker does not have the hunt's folder
+            progress.write_text(text)
+
+    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+        original, minimized = Run(Path(folder) / "run"), Run(Path(folder) / "small")
+        unpack(files, original.path)
+        try:
+            shrink(original, minimized, write_progress)
+        except UsageError:  # for example, the failure does not reproduce
+            return None
+        finally:
+            with contextlib.suppress(OSError):
+                progress.unlink()
+        signatures = outcome_of(pipeline.judged_before(minimized)).signatures
+        return pack(minimized.path) if any(map(signature.includes, signatures)) else None

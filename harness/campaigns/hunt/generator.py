@@ -1,63 +1,72 @@
-"""Draws what a hunt runs next: a workload, faults, and some settings that are not the usual ones.
+"""Generates the runs of a hunt: a workload, faults and a few unusual settings for each.
 
-Nothing is left out by hand. The candidates are all registered workloads and faults, and all values
-that the target declares (`Hunting`). What does not fit together is not known here: the planner of
-runs refuses it, and something else is drawn.
+The candidates are all workloads that the target supports, all registered faults, and all values
+that the target declares (`Hunting`). The generator does not know which combinations are possible:
+if the planner rejects a spec, it generates another one.
 
-First each workload meets the strongest faults that the target names, and then its other trials meet
-the workloads that suit them. Later draws prefer what was drawn seldom, and mostly add a fault that
-widens the windows in which others do harm.
+The opening runs pair every workload with the target's strongest scenarios (`Trial`), and each other
+scenario with the workloads that suit it. Later runs prefer choices that were rare so far, and most
+add a widening fault, which lengthens the windows in which other faults do harm.
 
-In a simulation half of these vary an earlier run that has reached rare points, see
-`guidance`. On real servers the seed alone decides: their code marks no points.
+In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Real servers
+have no coverage marks, so there the seed alone decides.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
-from harness.campaigns import lengths
-from harness.campaigns.hunt.guidance import Guide
-from harness.db import Trial, hunting_of
+from harness.campaigns.hunt.guidance import Corpus
+from harness.db import Hunting, Pace, Trial, hunting_of
 from harness.errors import UsageError
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
 from harness.nemesis.turn import PartitionTurn
 from harness.nemesis.wipe_behind import WipeBehind
-from harness.registry import names
+from harness.registry import load, names
 from harness.running.assembly import assemble
-from harness.running.plan import incompatible
+from harness.running.plan import BRISK, incompatible
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
 
-# What counts is how many faults a hunt has, with how many workloads, and what clients do meanwhile.
-# So runs have few operations, and few old keys, which each snapshot would copy. A client that waits
-# for an answer of a primary that is cut off does nothing else, so there are many.
-USUAL: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
-OLD_KEYS = 50  # of the workload `register`
-# Cycles in a run of a target that has a pace. Most bugs show in the first one that suits them;
-# others need what earlier ones have left.
+SIMULATED = "simulated"
+
+# A hunt gains from the number of faults and workloads, so runs have few operations, and few old
+# keys, which every snapshot would copy. They have many clients, because a client that waits for a
+# partitioned primary does nothing else.
+DEFAULTS: Mapping[str, Any] = {"rate": 150.0, "concurrency": 30}
+OLD_KEYS = 50  # for the workload `register`
+
+# Many short runs find more than a few long ones, but real servers take seconds to start and to
+# elect a primary. So runs are short only in a simulation of a target that declares a `Pace`.
+DEFAULT_TIME_LIMIT_S = 12.0
+DEFAULT_CYCLE_S = 3.2  # a rest, and one fault or several overlapping ones
+UNPACED_FIELDS = ("plan", "application", "require_ok", "require_faults", "interval_s")
+# Fault cycles per paced run. Most bugs appear in the first suitable cycle; others need the state
+# that earlier cycles leave.
 CYCLES = (1.25, 1.25, 3.25)
-STORM_CYCLES = 4.0  # a storm takes as long as so many cycles of one fault
-FIRST_CYCLES = 2.1  # of the runs that a hunt begins with
-# Two operations meet on a key within a window of milliseconds as often as the square of the
-# rate. So some runs have that, and a single cycle.
+OPENING_CYCLES = 2.1
+STORM_CYCLES = 4.0  # a storm lasts as long as this many cycles of one fault
+ALL_INTERVALS = 10  # the length of a paced run with `--nemesis all`
+
+# The chance that two operations hit a key within a few milliseconds grows with the square of the
+# rate. Some runs therefore have a high rate, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
-# How much oftener than others some workloads are drawn: one sees the shortest windows, and two have
-# two hundred commands.
-SHARES: Mapping[str, int] = {
+# Relative frequencies; the default is 1. `register` detects the shortest windows, and the other two
+# workloads cover two hundred commands.
+WEIGHTS: Mapping[str, int] = {
     "workload=register": 3,
     "workload=commands": 2,
     "workload=dialogues": 5,
 }
-# Other values of the fields of a specification, for any target.
+# Alternative values of spec fields, for any target.
 SETTINGS: Mapping[str, Sequence[Any]] = {
     "nodes": (2, 4, 5, 6),
     "concurrency": (5, 12, 60),
@@ -67,100 +76,104 @@ SETTINGS: Mapping[str, Sequence[Any]] = {
     "value_size": (0, 300, 10_000),
     "keys": (0, 2000),
 }
-# Of the waits between faults: in a simulation, and where servers take seconds to start.
+# Alternative waits between faults: in a simulation, and on servers that take seconds to start.
 WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.2, 1.2), "rest_s": (0.0, 0.1)}
 REAL_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
-MOST_FAULTS = 2  # that are named together, and one that widens them
-STORM_PERCENT, STORM_FAULTS = 40, 4  # how often those that are drawn have no cycles; how many
-WIDENED_PERCENT = 60  # how often there is that one
-ALL_PERCENT = 6  # how often the seed draws faults and world
-TRIAL_PERCENT = 60  # how often the faults are those of one of the target's trials
-SETTING_PERCENT = 7  # how often a setting is not the usual one
-GUIDED_PERCENT = 50  # how often an earlier run is varied
-DIFFERS_PERCENT = 50  # how often it then has another setting or one more fault
-TRIES = 300  # to draw what the planner takes
-SUITED_PERCENT = 50  # how often the workload of a trial is one that suits it
-# Who gives other fields than these may change what a trial's bounds rest on.
-HARMLESS = frozenset({"target", "environment", "bug"})
+MAX_FAULTS, MAX_STORM_FAULTS = 2, 4  # per run, plus one widening fault
+
+# The probabilities that a run...
+GUIDED_PERCENT = 50  # is taken from the corpus,
+MUTATED_PERCENT = 50  # and then gets another setting or one more fault;
+TRIAL_PERCENT = 60  # uses one of the target's scenarios,
+SUITED_PERCENT = 50  # and then a workload that suits the scenario;
+ALL_PERCENT = 6  # uses `--nemesis all`;
+STORM_PERCENT = 40  # injects its random faults as a storm;
+WIDENED_PERCENT = 60  # adds a widening fault;
+SETTING_PERCENT = 7  # changes any one setting.
+
+MAX_ATTEMPTS = 300  # to generate a spec that the planner accepts
+# Fixing any other field may invalidate the bounds of a scenario.
+BOUND_PRESERVING = frozenset({"target", "environment", "bug"})
 NOWHERE = Path("/nonexistent")  # the folder of runs that are only planned
-_CUTS = (Partition, PartitionTurn, WipeBehind)
+_PARTITIONS = (Partition, PartitionTurn, WipeBehind)
 
-Fields = dict[str, Any]  # of a specification, and `cycles`
+Fields = dict[str, Any]  # fields of a `Spec`, and `cycles`
 
 
-class Draws:
-    """Draws specifications, each with a seed of its own. They depend on the seed of the draws, on
-    what is given, and on what earlier runs have reached."""
+class SpecGenerator:
+    """Generates specs with consecutive seeds. The sequence depends only on the first seed, the
+    fixed fields and the coverage of earlier runs."""
 
-    def __init__(self, target: str, seed: int, given: Mapping[str, Any] = {}) -> None:
-        """`given`: fields that all specifications have; of `options`, those that it names. Raises
-        `UsageError` if such a target can't be run there."""
-        self._hunting = hunting_of(target, given.get("program"))
-        self._given = {"target": target, "environment": "simulated", **given}
+    def __init__(self, target: str, seed: int, fixed: Mapping[str, Any] = {}) -> None:
+        """`fixed` has the fields that all specs share; `options` fixes only the options that it
+        names. Raises `UsageError` if the target cannot run with them."""
+        self._hunting = hunting_of(target, fixed.get("program"))
+        self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
-        self._seed = seed  # of the next specification
+        self._seed = seed  # of the next spec
         without = {APPLICATION, *self._hunting.lacks}
         known = [name for name in names("harness.workloads") if name not in without]
         every = list(dict.fromkeys([*self._hunting.workloads, *known]))
-        self._workloads = [given["workload"]] if "workload" in given else every
+        self._workloads = [fixed["workload"]] if "workload" in fixed else every
         self._faults = {fault.name: fault for fault in catalogue.every()}
-        self._pace = lengths.pace_for(self._hunting, self._given)
-        waits = WAITS if self._given["environment"] == "simulated" else REAL_WAITS
+        self._pace = _pace_for(self._hunting, self._fixed)
+        waits = WAITS if self._fixed["environment"] == SIMULATED else REAL_WAITS
         self._settings = {**SETTINGS, **waits, **self._hunting.settings}
-        self._possible = self._places_with_accepted_options()
-        self._trials = self._fitting_trials()
-        self._strongest = self._greetings()
-        self._drawn: Counter[str] = Counter()  # how often each choice was made
-        self._number = 0  # of the next specification
-        is_guided = self._given["environment"] == "simulated"
-        self._guide = Guide(self._workloads) if is_guided else None
+        self._available = self._find_faults_dropping_options()
+        self._trials = self._usable_trials()
+        self._opening = self._opening_runs()
+        self._counts: Counter[str] = Counter()  # how often each choice was made
+        self._number = 0  # of the next spec
+        is_guided = self._fixed["environment"] == SIMULATED
+        self._corpus = Corpus(self._workloads) if is_guided else None
 
-    def ended(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
-        """Note the points that a run has reached. `number`: of its draw, from 0."""
-        if self._guide is not None:
-            self._guide.ended(number, spec, reached)
+    def record(self, number: int, spec: Spec, reached: Sequence[str]) -> None:
+        """Record the coverage marks that a run has reached. Runs are numbered from 0."""
+        if self._corpus is not None:
+            self._corpus.record(number, spec, reached)
 
     def is_ready(self) -> bool:
-        """Return whether the runs have ended that the next one depends on."""
-        return self._guide is None or bool(self._strongest) or self._guide.catch_up(self._number)
+        """Return whether all runs that the next spec depends on have finished."""
+        return self._corpus is None or bool(self._opening) or self._corpus.catch_up(self._number)
 
     def next(self) -> Spec:
-        """Return what to run next. Raises `UsageError` if nothing fits what is given."""
-        refused = UsageError("could not generate a valid test configuration from these options")
-        guide = None if self._strongest else self._guide  # nobody has waited for it before
-        for _ in range(TRIES):
+        """Return the next spec. Raises `UsageError` if none fits the fixed fields."""
+        error = UsageError("could not generate a valid test configuration from these options")
+        corpus = None if self._opening else self._corpus  # `is_ready` has not waited for it
+        for _ in range(MAX_ATTEMPTS):
             try:
-                spec = self._spec(self._fields(guide))
-                self._drawn.update(self._choices(spec))
+                spec = self._spec(self._next_fields(corpus))
+                self._counts.update(self._choices(spec))
                 assemble(spec, NOWHERE)
             except UsageError as e:
-                refused = e
+                error = e
             else:
                 self._seed += 1
                 self._number += 1
                 return spec
-        raise refused
+        raise error
 
-    # --- what is possible
+    # --- available faults and scenarios
 
-    def _places_with_accepted_options(self) -> Mapping[str, Sequence[Fields]]:
-        """Return `_places`, after dropping the hunt's own options if the target refuses them."""
+    def _find_faults_dropping_options(self) -> Mapping[str, Sequence[Fields]]:
+        """Call `_find_faults`, and drop the hunt's own options if the target rejects them."""
         with contextlib.suppress(UsageError):
-            return self._places()
+            return self._find_faults()
         self._pace = None  # its options may conflict with the user's
         with contextlib.suppress(UsageError):
-            return self._places()
+            return self._find_faults()
         self._hunting = replace(self._hunting, options={}, domains={})  # running servers take none
-        return self._places()
+        return self._find_faults()
 
-    def _places(self) -> Mapping[str, Sequence[Fields]]:
-        """Return the faults that are possible here, each with the changes of the usual settings
-        that make it so. Raises `UsageError` if the target can't be run at all."""
-        of_trials = [_setup(trial) for trial in self._hunting.trials]
+    def _find_faults(self) -> Mapping[str, Sequence[Fields]]:
+        """Return the available faults, each with the changes to the default settings that make it
+        available. Raises `UsageError` if the target cannot run at all."""
+        trial_setups = [_trial_setup(trial) for trial in self._hunting.trials]
+        domains = self._hunting.domains.items()
         single = [{"nodes": nodes} for nodes in self._settings["nodes"]]
-        single += [{"options": {name: value}} for name, value in _pairs(self._hunting.domains)]
+        single += [{"options": {name: value}} for name, values in domains for value in values]
         found: dict[str, list[Fields]] = {}
-        for number, change in enumerate([{}, *of_trials, *single]):
+        for number, change in enumerate([{}, *trial_setups, *single]):
             fields = {"workload": self._workloads[0], **change, "nemesis": NONE}
             try:
                 parts = assemble(self._spec(fields, planned=False), NOWHERE)
@@ -173,145 +186,148 @@ class Draws:
                     found.setdefault(name, []).append(change)
         return found
 
-    def _fitting_trials(self) -> list[Trial]:
-        """Return the trials as they go with what is given, and with the length of the runs."""
-        may_bound = self._pace is not None and self._given.keys() <= HARMLESS
+    def _usable_trials(self) -> list[Trial]:
+        """Return the scenarios that fit the fixed fields and the length of the runs."""
+        may_bound = self._pace is not None and self._fixed.keys() <= BOUND_PRESERVING
         trials = [trial for trial in self._hunting.trials if may_bound or not trial.bounds]
         return trials if self._pace else [replace(trial, paced={}) for trial in trials]
 
-    def _greetings(self) -> list[Fields]:
-        """Return each workload with the first of the target's trials that prove something, and
-        then each other one with the workloads that suit it."""
+    def _opening_runs(self) -> list[Fields]:
+        """Return the fields of the opening runs. Scenarios with expected failures are left out."""
         trials, first = [trial for trial in self._trials if not trial.broken], self._hunting.first
         pairs = [(trial, workload) for trial in trials[:first] for workload in self._workloads]
         for turn in range(max((len(trial.workloads) for trial in trials), default=0)):
             pairs += [(t, t.workloads[turn]) for t in trials[first:] if t.workloads[turn:]]
-        return [{"cycles": FIRST_CYCLES, **_tried(trial), "workload": w} for trial, w in pairs]
+        return [
+            {"cycles": OPENING_CYCLES, **_trial_fields(trial), "workload": w} for trial, w in pairs
+        ]
 
-    # --- what is drawn
+    # --- random specs
 
     def _spec(self, fields: Fields, *, planned: bool = True) -> Spec:
-        """Return the specification of some fields. Raises `UsageError`. `planned`: with the faults
-        that are given, if any are."""
-        given = self._given if planned else {**self._given, "nemesis": NONE}
+        """Return the spec for some fields. Unless `planned`, a fixed nemesis is ignored. Raises
+        `UsageError`."""
+        fixed = self._fixed if planned else {**self._fixed, "nemesis": NONE}
         paced = self._pace.options if self._pace else {}
         options = [
             self._hunting.options,
             paced,
             fields.get("options", {}),
-            given.get("options", {}),
+            fixed.get("options", {}),
         ]
-        whole = {**USUAL, **fields, "seed": self._seed, **given}
-        whole["options"] = {name: text for each in options for name, text in each.items()}
-        cycles, nemesis = whole.pop("cycles", 1), whole["nemesis"]
-        if given.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in given:
-            whole.pop("beyond_tolerance", None)  # a trial allows that only to its own faults
-        if whole.get("storm") and "rest_s" not in given:
-            whole.pop("rest_s", None)
+        merged = {**DEFAULTS, **fields, "seed": self._seed, **fixed}
+        merged["options"] = {name: text for each in options for name, text in each.items()}
+        cycles, nemesis = merged.pop("cycles", 1), merged["nemesis"]
+        if fixed.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in fixed:
+            merged.pop("beyond_tolerance", None)  # it applies only to a scenario's own faults
+        if merged.get("storm") and "rest_s" not in fixed:
+            merged.pop("rest_s", None)
         if self._pace is None:
-            whole = lengths.usual(nemesis) | whole
+            merged = _default_timing(nemesis) | merged
         else:
             faults = [self._faults.get(name) for name in nemesis.split(",")]
-            if whole.get("storm"):  # no fault waits for the others
+            if merged.get("storm"):  # no fault waits for the others
                 faults, cycles = faults[:1], STORM_CYCLES
-            interval_s = whole.setdefault("interval_s", self._pace.interval_s)
-            whole.setdefault("time_limit_s", lengths.short_s(nemesis, faults, interval_s, cycles))
-        if whole["workload"] == "register":
-            whole.setdefault("keys", OLD_KEYS)
-        return Spec(**whole)
+            interval_s = merged.setdefault("interval_s", self._pace.interval_s)
+            merged.setdefault(
+                "time_limit_s", _paced_time_limit(nemesis, faults, interval_s, cycles)
+            )
+        if merged["workload"] == "register":
+            merged.setdefault("keys", OLD_KEYS)
+        return Spec(**merged)
 
-    def _fields(self, guide: Guide | None) -> Fields:
-        if self._strongest:
-            return self._strongest.pop(0)
-        if guide is None or not self._happens(GUIDED_PERCENT):
-            return self._fresh()
-        earlier = guide.suggestion(self._number, self._rng)
-        return self._fresh() if earlier is None else self._varied(earlier)
+    def _next_fields(self, corpus: Corpus | None) -> Fields:
+        if self._opening:
+            return self._opening.pop(0)
+        if corpus is None or not self._chance(GUIDED_PERCENT):
+            return self._random_fields()
+        earlier = corpus.suggest(self._number, self._rng)
+        return self._random_fields() if earlier is None else self._mutate(earlier)
 
-    def _varied(self, fields: Fields) -> Fields:
-        """Return the fields of an earlier run, maybe with one change."""
-        if not self._happens(DIFFERS_PERCENT):
+    def _mutate(self, fields: Fields) -> Fields:
+        """Return the fields of an earlier run, with at most one change."""
+        if not self._chance(MUTATED_PERCENT):
             return fields
-        if fields["nemesis"] in (ALL, NONE) or fields["beyond_tolerance"] or self._happens(50):
-            self._set(fields, self._rng.choice([*self._settings, *self._hunting.domains]))
+        if fields["nemesis"] in (ALL, NONE) or fields["beyond_tolerance"] or self._chance(50):
+            self._change_setting(
+                fields, self._rng.choice([*self._settings, *self._hunting.domains])
+            )
         else:
-            fields["nemesis"] = ",".join(self._with_one_more(fields["nemesis"].split(","), fields))
+            fields["nemesis"] = ",".join(self._add_fault(fields["nemesis"].split(","), fields))
         return fields
 
-    def _fresh(self) -> Fields:
+    def _random_fields(self) -> Fields:
         fields: Fields = {"workload": self._pick("workload", self._workloads)}
-        if self._trials and self._happens(TRIAL_PERCENT):
+        if self._trials and self._chance(TRIAL_PERCENT):
             trial = self._pick("trial", self._trials)
-            self._drawn[f"trial={trial}"] += 1
-            fields |= _tried(trial)
-            if trial.workloads and (trial.bounds or self._happens(SUITED_PERCENT)):
+            self._counts[f"trial={trial}"] += 1
+            fields |= _trial_fields(trial)
+            if trial.workloads and (trial.bounds or self._chance(SUITED_PERCENT)):
                 fields["workload"] = self._rng.choice(trial.workloads)
             if trial.bounds:
                 return fields
-        elif self._happens(ALL_PERCENT):
+        elif self._chance(ALL_PERCENT):
             fields["nemesis"] = ALL
         else:
             chosen: list[str] = []
-            fields["storm"] = storm = self._pace is not None and self._happens(STORM_PERCENT)
-            more = STORM_FAULTS - MOST_FAULTS if storm else 0
-            for _ in range(self._rng.randint(1, MOST_FAULTS) + more):
-                chosen = self._with_one_more(chosen, fields)
+            fields["storm"] = storm = self._pace is not None and self._chance(STORM_PERCENT)
+            more = MAX_STORM_FAULTS - MAX_FAULTS if storm else 0
+            for _ in range(self._rng.randint(1, MAX_FAULTS) + more):
+                chosen = self._add_fault(chosen, fields)
             fields["nemesis"] = ",".join(chosen)
-        if fields["nemesis"] != ALL and self._happens(WIDENED_PERCENT):
+        if fields["nemesis"] != ALL and self._chance(WIDENED_PERCENT):
             named = fields["nemesis"].split(",")
-            fields["nemesis"] = ",".join(self._with_one_more(named, fields, widens=True))
+            fields["nemesis"] = ",".join(self._add_fault(named, fields, widens=True))
         for name in (*self._settings, *self._hunting.domains):
-            if self._happens(SETTING_PERCENT):
-                self._set(fields, name)
+            if self._chance(SETTING_PERCENT):
+                self._change_setting(fields, name)
         fields["cycles"] = self._rng.choice(CYCLES)
         in_cycles = fields["nemesis"] != ALL and not fields.get("storm")
-        if self._pace and in_cycles and self._happens(BUSY_PERCENT):
+        if self._pace and in_cycles and self._chance(BUSY_PERCENT):
             fields |= {"rate": BUSY_RATE, "cycles": min(CYCLES)}
             fields.pop("time_limit_s", None)
         return fields
 
-    def _with_one_more(
-        self, chosen: list[str], fields: Fields, *, widens: bool = False
-    ) -> list[str]:
-        """Return the faults with one that may share a cycle with them, if there is one, and set
-        what it needs. `widens`: one that does."""
+    def _add_fault(self, chosen: list[str], fields: Fields, *, widens: bool = False) -> list[str]:
+        """Return `chosen` plus a compatible fault, if there is one, and add the settings that this
+        fault needs to `fields`. With `widens`, add a widening fault."""
         others = [self._faults[name] for name in chosen if name in self._faults]
         fitting = [
             name
-            for name in self._possible
-            if name not in chosen and not any(_clash(self._faults[name], o) for o in others)
+            for name in self._available
+            if name not in chosen and not any(_conflict(self._faults[name], o) for o in others)
             if not widens or self._faults[name].traits.widens
         ]
         if not fitting:
             return chosen
         name = self._pick("fault", fitting)
-        if {} not in self._possible[name]:
-            change = self._rng.choice(self._possible[name])
+        if {} not in self._available[name]:
+            change = self._rng.choice(self._available[name])
             options = {**fields.get("options", {}), **change.get("options", {})}
             fields |= {**change, "options": options}
         return [name, *chosen] if widens else [*chosen, name]
 
-    def _set(self, fields: Fields, name: str) -> None:
-        """Give a setting another value."""
+    def _change_setting(self, fields: Fields, name: str) -> None:
+        """Give a spec field or a target option one of its alternative values."""
         if name in self._settings:
             fields[name] = self._pick(name, self._settings[name])
         else:
             value = self._pick(name, self._hunting.domains[name])
             fields["options"] = {**fields.get("options", {}), name: value}
 
-    # --- what is preferred
+    # --- weighted choices
 
-    def _happens(self, percent: int) -> bool:
+    def _chance(self, percent: int) -> bool:
         return self._rng.randrange(100) < percent
 
     def _pick(self, kind: str, values: Sequence[Any]) -> Any:
-        """Draw one of some values, rather one that was seldom drawn."""
-        shares = [(SHARES.get(name, 1), name) for name in (f"{kind}={value}" for value in values)]
-        weights = [share / (1 + self._drawn[name] / share) for share, name in shares]
+        """Choose a value at random, preferring those that were rarely chosen."""
+        shares = [(WEIGHTS.get(name, 1), name) for name in (f"{kind}={value}" for value in values)]
+        weights = [share / (1 + self._counts[name] / share) for share, name in shares]
         return self._rng.choices(values, weights)[0]
 
     def _choices(self, spec: Spec) -> list[str]:
-        """Return the choices that a specification was made by, as `_pick` names them."""
+        """Return the choices in a spec, as keys of `_counts`."""
         faults = [f"fault={name}" for name in spec.nemesis.split(",")]
         values = {name: getattr(spec, name) for name in self._settings} | spec.options
         domains = {**self._settings, **self._hunting.domains}
@@ -319,22 +335,62 @@ class Draws:
         return [f"workload={spec.workload}", *faults, *unusual]
 
 
-def _clash(one: Fault, other: Fault) -> bool:
-    """Return whether two faults are not to be named together. Two partitions mostly cut more than
-    a target tolerates: one is skipped, and the run proves nothing."""
-    return incompatible(one, other) or (isinstance(one, _CUTS) and isinstance(other, _CUTS))
+def can_simulate(spec: Spec) -> bool:
+    """Return whether a hunt can run in the simulator. Targets do not declare that: a target that
+    needs real processes refuses the simulated environment when it is constructed."""
+    if spec.is_recorded or spec.fault_commands:  # the user's programs need real servers
+        return False
+    if not hasattr(load("harness.targets", spec.target), "hunting"):
+        return False
+    probe = Spec(
+        target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,
+        program=spec.program, options=spec.options,
+    )  # fmt: skip
+    try:
+        assemble(probe, NOWHERE)
+    except UsageError:
+        return False
+    return True
 
 
-def _setup(trial: Trial) -> Fields:
-    """Return the settings of a trial."""
+def _pace_for(hunting: Hunting, fixed: Mapping[str, Any]) -> Pace | None:
+    """Return the target's pace, or None if the fixed fields call for runs of the default length."""
+    pace = hunting.pace
+    if pace is None or fixed["environment"] != SIMULATED or any(map(fixed.get, UNPACED_FIELDS)):
+        return None
+    return pace if pace.options.keys().isdisjoint(fixed.get("options", ())) else None
+
+
+def _default_timing(nemesis: str) -> dict[str, float]:
+    """Return the time limit and the interval of a run without a pace."""
+    if nemesis in (ALL, NONE):
+        return {"time_limit_s": DEFAULT_TIME_LIMIT_S}
+    steps = nemesis.count(",") + 2  # each fault begins in its own step; one step heals them all
+    return {"time_limit_s": DEFAULT_TIME_LIMIT_S, "interval_s": round(DEFAULT_CYCLE_S / steps, 2)}
+
+
+def _paced_time_limit(
+    nemesis: str, faults: Sequence[Fault | None], interval_s: float, cycles: float
+) -> float:
+    """Return the length of `cycles` cycles. In `faults`, None stands for an unregistered fault."""
+    between = sum(1 / BRISK if fault and fault.traits.widens else 1 for fault in faults[:-1])
+    return round(interval_s * (ALL_INTERVALS if nemesis == ALL else cycles * (2 + between)), 1)
+
+
+def _conflict(one: Fault, other: Fault) -> bool:
+    """Return whether two faults must not be combined. Two partitions usually exceed what the target
+    tolerates, so one would be skipped and the run would prove nothing."""
+    return incompatible(one, other) or (
+        isinstance(one, _PARTITIONS) and isinstance(other, _PARTITIONS)
+    )
+
+
+def _trial_setup(trial: Trial) -> Fields:
+    """Return the nodes and options of a scenario."""
     return {"nodes": trial.nodes, "options": dict(trial.options)}
 
 
-def _tried(trial: Trial) -> Fields:
-    """Return all fields that a trial sets."""
-    return {**_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
+def _trial_fields(trial: Trial) -> Fields:
+    """Return all fields that a scenario sets."""
+    return {**_trial_setup(trial), "nemesis": trial.nemesis, "storm": trial.storm,
             **trial.paced, **trial.bounds}  # fmt: skip
-
-
-def _pairs(domains: Mapping[str, Iterable[str]]) -> list[tuple[str, str]]:
-    return [(name, value) for name, values in domains.items() for value in values]

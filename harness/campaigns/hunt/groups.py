@@ -1,8 +1,8 @@
-"""The failures of a hunt, grouped by the claim, the id and the cause of their first violation.
+"""Groups the failures of a hunt by the check, id and cause of their most severe violation.
 
-Each group has a folder. The run that showed it first is in `found`, and what is left of it when it
-was shrunk in `shrunk`: ordinary runs with their reports. A regression test repeats both, and
-`again.txt` has the commands of all runs of the group.
+Each group has a folder. `found` is the group's first run and `shrunk` is its minimized version;
+both are ordinary runs with reports. A regression test repeats both, and `again.txt` has the command
+of every run in the group.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.away import unpack
-from harness.campaigns.outcome import Outcome, Signature, told
+from harness.campaigns.outcome import Outcome, Signature, outcome_of
 from harness.campaigns.shrinking.shrink import PLAN
+from harness.campaigns.workers import unpack
 from harness.pipeline import Judged
 from harness.results import Run, write_whole
 from harness.violations import type_of
@@ -31,11 +31,19 @@ CRASHED = "crashed"  # a folder beside those of the groups
 
 
 class Group(msgspec.Struct, kw_only=True):
-    """Failures with the same `Signature`. `folder`: below that of the hunt. `headline`, `command`:
-    of the run that shows it best, the shrunk one if there is one. `number`: of the run that showed
-    it first, counted from 0, and `spent_s`: the time that the hunt had taken then. `shrunk`: None
-    as long as nobody has tried. `by_kind`: release 0.3 started the group, which has the runs of one
-    `kind`; several such groups may have one `id`."""
+    """Failures with the same `Signature`.
+
+    Attributes:
+        folder: Relative to the folder of the hunt.
+        headline: Of the minimized run if there is one, otherwise of the first run.
+        command: Repeats that run.
+        number: The number of the first run, from 0.
+        spent_s: The part of the time budget that was used when the first run finished.
+        times: The number of runs.
+        shrunk: Whether minimization succeeded; None until it has been tried.
+        by_kind: Release 0.3 started the group, which therefore has the runs of one `kind`. Several
+            such groups may share an `id`.
+    """
 
     claim: str
     id: str = ""
@@ -69,27 +77,35 @@ class Groups:
         """Yield the groups, in the order in which they were found."""
         return iter(self._groups.values())
 
+    def __getitem__(self, signature: Signature) -> Group:
+        return self._groups[signature]
+
     def __len__(self) -> int:
         return len(self._groups)
 
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> Group | None:
-        """Count a failure; return its group if that is new. `files`: of the run; there are none if
-        they were kept before."""
-        its = outcome.signature
+        """Count a failure, and return its group if that is new. `files` are the run's files, or
+        empty if they were stored before the hunt was resumed."""
+        signature = outcome.signature
         # Two groups of release 0.3 may have one id today: each keeps the runs of its own kind.
-        fitting = [each for each in self._groups if each.includes(its) and (its.id or each == its)]
-        best = min(fitting, key=lambda each: each.kind != its.kind, default=None)
+        matching = [
+            each
+            for each in self._groups
+            if each.includes(signature) and (signature.id or each == signature)
+        ]
+        best = min(matching, key=lambda each: each.kind != signature.kind, default=None)
         group = None if best is None else self._groups[best]
         new = group is None
         if group is None:
             group = Group(
-                claim=its.claim, id=its.type.id, kind=its.kind, cause=its.cause,
-                folder=self._name(its), headline=outcome.headline, command=outcome.spec.command(),
-                number=number, spent_s=round(spent_s, 1), by_kind=not its.id,
+                claim=signature.claim, id=signature.type.id, kind=signature.kind,
+                cause=signature.cause, folder=self._name(signature), headline=outcome.headline,
+                command=outcome.spec.command(), number=number, spent_s=round(spent_s, 1),
+                by_kind=not signature.id,
             )  # fmt: skip
-            self._groups[its] = group
+            self._groups[signature] = group
             if files:
-                self._keep(group, files, FOUND)
+                self._store(group, files, FOUND)
             elif self._run(group, SHRUNK).report.exists():
                 self._describe(group, SHRUNK, pipeline.judged_before(self._run(group, SHRUNK)))
         group.times += 1
@@ -99,44 +115,48 @@ class Groups:
             file.write(f"{outcome.spec.command()}\n")
         return group if new else None
 
-    def keep_crashed(self, seed: int, files: bytes) -> None:
-        """Keep a run that is in no group, but in which a process ended by itself."""
+    def store_crashed(self, seed: int, files: bytes) -> None:
+        """Store a run without a violation in which a process exited unexpectedly."""
         self._unpack(files, Run(self._folder / CRASHED / str(seed)))
 
     def signature(self, group: Group) -> Signature:
-        """Return the signature of the run that showed a group first."""
-        return next(its for its, each in self._groups.items() if each is group)
+        """Return the signature of a group's first run."""
+        return next(signature for signature, each in self._groups.items() if each is group)
 
-    def found(self, group: Group) -> Path:
-        """Return the folder of the run that showed a group first."""
+    def first_run(self, group: Group) -> Path:
+        """Return the folder of a group's first run."""
         return self._run(group, FOUND).path
 
-    def shrink(self, group: Group, files: bytes | None) -> None:
-        """Keep what is left of a run after it was shrunk; None if nothing could be left out."""
+    def store_shrunk(self, group: Group, files: bytes | None) -> None:
+        """Store a group's minimized run. `files` is None if minimization failed."""
         group.shrunk = files is not None
         if files is not None:
-            self._keep(group, files, SHRUNK)
+            self._store(group, files, SHRUNK)
 
     def report(self, group: Group) -> Path:
-        """Return the report of the run that shows a group best."""
+        """Return the report of the minimized run if there is one, otherwise of the first run."""
         return self._run(group, SHRUNK if group.shrunk else FOUND).report
 
     def _run(self, group: Group, which: str) -> Run:
         return Run(self._folder / group.folder / which)
 
-    def _name(self, its: Signature) -> str:
+    def _name(self, signature: Signature) -> str:
         """Return the name of the folder of a new group. A hunt that is resumed must derive the
         names that it has used, so the groups of release 0.3 are still named by their kind."""
-        name = slug(" ".join(dict.fromkeys([its.claim, its.id or its.kind, its.cause])))[:80]
+        name = slug(
+            " ".join(
+                dict.fromkeys([signature.claim, signature.id or signature.kind, signature.cause])
+            )
+        )[:80]
         taken = {group.folder for group in self}
         return next(n for n in (name, *(f"{name}-{i}" for i in range(2, 1000))) if n not in taken)
 
-    def _keep(self, group: Group, files: bytes, which: str) -> None:
+    def _store(self, group: Group, files: bytes, which: str) -> None:
         """Write a run into the folder of its group, with its report and the regression test."""
         self._describe(group, which, self._unpack(files, self._run(group, which)))
 
     def _unpack(self, files: bytes, run: Run) -> Judged:
-        shutil.rmtree(run.path, ignore_errors=True)  # of a hunt that was killed meanwhile
+        shutil.rmtree(run.path, ignore_errors=True)  # left by a hunt that was killed here
         unpack(files, run.path)
         _move_plan(run)
         judged = pipeline.judged_before(run)
@@ -145,9 +165,9 @@ class Groups:
         return judged
 
     def _describe(self, group: Group, which: str, judged: Judged) -> None:
-        """Take headline and command from a run, and write the test that repeats it."""
+        """Take the group's headline and command from a run, and write the regression test."""
         record = judged.record
-        group.headline = told(judged).headline
+        group.headline = outcome_of(judged).headline
         group.command = record.command
         group.shrunk = True if which == SHRUNK else group.shrunk
         name = f"test_{group.folder.replace('-', '_')}"
@@ -161,7 +181,7 @@ class Groups:
 
 
 def _move_plan(run: Run) -> None:
-    """Have a shrunk run name its plan where that is now."""
+    """Point the record of a minimized run to the new location of its plan."""
     record, plan = run.read_record(), run.path / PLAN
     if plan.exists():
         spec = msgspec.structs.replace(record.spec, plan=str(plan))
@@ -170,11 +190,11 @@ def _move_plan(run: Run) -> None:
 
 def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
     """Return a file for pytest that repeats runs, given by their markers."""
-    told = headline.replace("\\", "/").replace('"', "'")
+    summary = headline.replace("\\", "/").replace('"', "'")
     lines = [
         '"""A run that `harness hunt` has found.',
         "",
-        *textwrap.wrap(told, 99),
+        *textwrap.wrap(summary, 99),
         '"""',
         "",
         *(["from pathlib import Path", ""] if len(markers) > 1 else []),
@@ -190,17 +210,16 @@ def _regression_test(name: str, headline: str, markers: Sequence[str]) -> str:
 
 
 def _marker(command: str, *, shrunk: bool = False) -> str:
-    """Return the marker that repeats a run, given its command. What is left of a run may be too
-    little to prove anything when the fault is mended: then it only must not be invalid. Its plan is
-    beside the test."""
+    """Return the pytest marker that repeats a command. Once the bug is fixed, a minimized run may
+    be too short to be valid, so it may also be unknown. Its plan is stored next to the test."""
     given: dict[str, list[object]] = {}
     for word in shlex.split(command)[2:]:
         if word.startswith("--"):
             values = given.setdefault(word.removeprefix("--").replace("-", "_"), [])
             values.append(True)
-        else:  # an option may take two words
+        else:  # an option may take two arguments
             values[-1] = word if values[-1] is True else (values[-1], word)
-    options = {option: _value(its) for option, its in given.items()}
+    options = {option: _value(values) for option, values in given.items()}
     why = "the original failing run must now be valid"
     if shrunk:
         options |= {"allow_unknown": "True", "plan": 'Path(__file__).with_suffix(".json")'}
@@ -209,14 +228,14 @@ def _marker(command: str, *, shrunk: bool = False) -> str:
     return "\n".join([f"@pytest.mark.harness(  # {why}", *lines, ")"])
 
 
-def _value(its: Sequence[object]) -> str:
-    """Return what is given to an option, in Python."""
-    if len(its) > 1 or isinstance(its[0], tuple):
-        return f"[{', '.join(map(_one, its))}]"
-    return _one(its[0])
+def _value(values: Sequence[object]) -> str:
+    """Return the values of an option as a Python expression."""
+    if len(values) > 1 or isinstance(values[0], tuple):
+        return f"[{', '.join(map(_literal, values))}]"
+    return _literal(values[0])
 
 
-def _one(value: object) -> str:
+def _literal(value: object) -> str:
     if isinstance(value, tuple):
-        return f"({', '.join(map(_one, value))})"
+        return f"({', '.join(map(_literal, value))})"
     return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from harness.campaigns.hunt.campaign import RUNS, Asked, Ended, Found
+from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
 from harness.campaigns.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
-from harness.campaigns.journal import recall
+from harness.campaigns.journal import read_entries
 from harness.history.sentences import counted
 from harness.printing import command_line
 from harness.report.template import rendered
@@ -51,19 +51,19 @@ class Failure(NamedTuple):
     test: RegressionTest | None
 
 
-def write_page(found: Found, folder: Path, *, interrupted: bool = False) -> None:
+def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
     """Write the page into the folder of the hunt. Raises `HistoryError`."""
     page = rendered(
         Path(__file__).with_name("hunt.html.j2"),
-        found=found,
-        spec=found.asked.spec,
-        verdict=WORDS[found.verdict(interrupted=interrupted)],
+        state=state,
+        spec=state.asked.spec,
+        verdict=WORDS[state.verdict(interrupted=interrupted)],
         interrupted=interrupted,
-        command=command(found.asked),
-        resume=command_line(["harness", "hunt", "--resume", str(folder), "--for", _longer(found)]),
-        failures=[_failure(group, folder) for group in found.groups],
-        excused=found.verdicts["invalid"] - sum(group.times for group in found.groups),
-        workloads=_by_workload(recall(folder / RUNS, Ended)),
+        command=command(state.asked),
+        resume=command_line(["harness", "hunt", "--resume", str(folder), "--for", _longer(state)]),
+        failures=[_failure(group, folder) for group in state.groups],
+        excused=state.verdicts["invalid"] - sum(group.times for group in state.groups),
+        workloads=_by_workload(read_entries(folder / LOG, RunEntry)),
         crashes={
             report.parent.name: _url(report, folder)
             for report in sorted(folder.glob(f"{CRASHED}/*/report.html"))
@@ -73,7 +73,7 @@ def write_page(found: Found, folder: Path, *, interrupted: bool = False) -> None
     write_whole(folder / PAGE, page)
 
 
-def command(asked: Asked) -> str:
+def command(asked: HuntOptions) -> str:
     """Return the command that repeats a hunt.
 
     It is derived from `hunt.json` and not taken from the command line, so it includes a seed that
@@ -100,9 +100,9 @@ def command(asked: Asked) -> str:
     return command_line(words)
 
 
-def _longer(found: Found) -> str:
+def _longer(state: HuntState) -> str:
     """Return a budget for `--resume`, which includes the time that was already spent."""
-    return f"{round(found.spent_s / 60) + 10}min"
+    return f"{round(state.spent_s / 60) + 10}min"
 
 
 def _failure(group: Group, folder: Path) -> Failure:
@@ -129,7 +129,7 @@ def _url(path: Path, folder: Path) -> str:
     return quote(path.relative_to(folder).as_posix())
 
 
-def _by_workload(runs: Iterable[Ended]) -> dict[str, Counter[str]]:
+def _by_workload(runs: Iterable[RunEntry]) -> dict[str, Counter[str]]:
     """Count the verdicts of each workload. Minimized copies are not in `runs.jsonl`."""
     counts: dict[str, Counter[str]] = {}
     for run in runs:

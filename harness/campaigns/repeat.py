@@ -1,0 +1,23 @@
+"""`harness run --test-count` and `--repeat`: one test with consecutive seeds."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TypeVar
+
+from harness.campaigns.engine import IN_PROCESS, Job, execute
+
+T = TypeVar("T")
+
+
+def run_seeds(run: Callable[[int], T], first_seed: int, count: int | None) -> Iterator[T]:
+    """Call `run` with `count` seeds, or without end if it is None, and yield the results.
+
+    The runs happen in this process, so that each can show its progress and handle Ctrl-C. They need
+    no journal: `--seed` continues a series.
+    """
+    seeds = itertools.count(first_seed) if count is None else range(first_seed, first_seed + count)
+    for _, future in execute((Job(seed, partial(run, seed)) for seed in seeds), IN_PROCESS):
+        yield future.result()
