@@ -31,14 +31,16 @@ from harness.generators import TimeLimit, seconds
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import Nemesis
 from harness.nemesis.system import System
-from harness.redis.client import DatabaseClient, RedisConnection
+from harness.redis.bindings.register import _CAS
+from harness.redis.client import RedisConnection
+from harness.redis.client.worker import RedisWorker
 from harness.registry import load
 from harness.running.interpreter import Interpreter
 from harness.running.resolving import make_workload
+from harness.running.worker import WorkerOptions
 from harness.spec import Spec
 from harness.streams import stream
 from harness.topology import Topology
-from harness.workloads.register import _CAS
 
 CONCURRENCY = 20
 
@@ -99,12 +101,10 @@ async def harness(target: Any, folder: Path, duration: float, direct: bool, roun
     )
     router = Direct(target) if direct else target
 
-    def client(worker: int) -> DatabaseClient:
-        return DatabaseClient(
-            router, env.client_hosts[worker % 3], workload.apply,
-            keys_of=workload.keys_of, reads=workload.reads,
-            forms=workload.forms, timeout_s=1.0,
-        )  # fmt: skip
+    def client(worker: int) -> RedisWorker:
+        host = env.client_hosts[worker % 3]
+        options = WorkerOptions(host=host, timeout_s=1.0, keys_of=workload.keys_of)
+        return RedisWorker(router, workload, options)
 
     outcomes: Counter[str] = Counter()
     recorder = Recorder(

@@ -21,6 +21,7 @@ from harness.cli.commands import COMMANDS, cli
 from harness.cli.list_ import available, options_of, places
 from harness.nemesis import catalogue
 from harness.registry import load, names
+from harness.running.resolving import workload_class
 from harness.violations import TYPES, ViolationType
 from harness.workloads.base import WorkloadOptions
 
@@ -114,7 +115,7 @@ def workloads() -> str:
     rows = []
     for name in names("harness.workloads"):
         options = WorkloadOptions(nodes=("n1", "n2", "n3"), concurrency=10)
-        claims = load("harness.workloads", name)(options).claims()
+        claims = workload_class(name, "redis")(options).claims()
         rows.append([f"`{name}`", ", ".join(f"`{claim}`" for claim in claims)])
     return table(("workload", "claims"), rows)
 

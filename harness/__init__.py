@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from harness.checkers.linearizability import Linearizable
     from harness.checkers.linearizability import check as check_linearizable
     from harness.checkers.verdict import Checker
+    from harness.client import Client, ClientOptions
     from harness.db import Target, TargetInfo, TargetOptions
     from harness.environments.protocol import Environment, EnvironmentOptions, ProcessSpec
     from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
@@ -67,6 +68,7 @@ _EXPORTS: dict[str, tuple[str, str]] = {
         for module, names in {
             "harness.pipeline": ("execute", "run"),
             "harness.checkers.linearizability": ("Linearizable",),
+            "harness.client": ("Client", "ClientOptions"),
             "harness.checkers.verdict": ("Checker",),
             "harness.redis.client": ("RedisConnection", "with_role"),
             "harness.environments.protocol": ("Environment", "EnvironmentOptions", "ProcessSpec"),
@@ -94,6 +96,8 @@ _EXPORTS: dict[str, tuple[str, str]] = {
 
 __all__ = [
     "Checker",
+    "Client",
+    "ClientOptions",
     "Context",
     "DrawContext",
     "Effect",

@@ -24,7 +24,7 @@ _REQUIRED = {
     "target": ("promises", "start", "topology"),
     "environment": ("simulated", "open", "now"),
     "fault": ("name", "traits", "takes", "available", "draw", "inject"),
-    "workload": ("generator", "keys_of", "apply", "claims"),
+    "workload": ("generator", "claims"),
     "model": ("init", "step", "recurs"),
 }
 # What to write for those that are no methods.
@@ -42,7 +42,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     kind = group.rpartition(".")[2].removesuffix("s")
     if name in found:
         try:
-            return found[name].load()
+            return _compat().adapt(kind, found[name].load())
         except ImportError as e:  # as where a package of the user's has the name of ours
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
     if ":" in name:

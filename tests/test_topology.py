@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from harness.history import Op
-from harness.redis.client import DatabaseClient
+from harness.redis.client.worker import RedisWorker
 from harness.topology import SLOTS, Shard, Topology, slot_of
+from tests.support.workers import redis_worker
 
 HALF = SLOTS // 2
 ONE = Topology((Shard(nodes=("n1", "n2"), primary="n1"),))
@@ -78,18 +79,15 @@ class Router:
         return Connection()
 
 
-def invoke(client: DatabaseClient, key: str, node: str | None = None) -> Op:
+def invoke(client: RedisWorker, key: str, node: str | None = None) -> Op:
     return asyncio.run(client.invoke(Op(0, 0, "invoke", 0, "write", [key, 1], node=node)))
 
 
-def client_of(router: Router) -> DatabaseClient:
+def client_of(router: Router) -> RedisWorker:
     async def accept(connection: Any, op: Op) -> Op:
         return op.completed("ok")
 
-    return DatabaseClient(
-        router, "c1", accept, keys_of=lambda op: [op.value[0]], reads=frozenset(), forms={},
-        timeout_s=1.0,
-    )  # fmt: skip
+    return redis_worker(router, accept, keys_of=lambda op: [op.value[0]], timeout_s=1.0)
 
 
 def test_an_operation_goes_to_the_primary_of_its_shard() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +11,7 @@ import msgspec
 from harness.checkers import linearizability
 from harness.checkers.budget import Meter
 from harness.checkers.replication.replies import AnsweredByReplica
-from harness.checkers.verdict import Checker, Verdict
+from harness.checkers.verdict import Verdict
 from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment
 from harness.formats import exports
@@ -186,38 +185,3 @@ class Reserve(msgspec.Struct, frozen=True):
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self
-
-
-class _OfHistory:
-    """A claim of the user's own, which takes the history alone."""
-
-    def __init__(self, checker: Any) -> None:
-        self._checker = checker
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        found: Verdict = self._checker.check(recorded.history)
-        return found
-
-
-def workload(kind: Any) -> type:
-    """Return a class of workloads that notes its server keys in `keys` when it sends them, with the
-    members that workloads have today. It can't be used where several shards have the keys."""
-
-    class Older(kind):  # type: ignore[misc]
-        depends_on: frozenset[Disturbance] = frozenset()
-        _told = 0
-
-        def keys_of(self, op: Op) -> Sequence[str]:
-            """Return the keys that were noted since the last call."""
-            new = list(islice(self.keys, self._told, None))
-            self._told += len(new)
-            return new
-
-        def claims(self) -> Mapping[str, Checker]:
-            return {
-                name: each if type(each).__module__.startswith("harness.") else _OfHistory(each)
-                for name, each in super().claims().items()
-            }
-
-    Older.__name__, Older.__doc__ = kind.__name__, kind.__doc__
-    return Older

@@ -26,8 +26,8 @@ def current_name(group: str, name: str) -> str:
 def adapt(kind: str, plugin: type) -> type:
     """Return a user's class, with the members that were added to its interface since it was
     written. `kind`: "workload", "target", "fault", "environment" or "model"."""
-    if kind == "workload" and hasattr(plugin, "apply") and not hasattr(plugin, "keys_of"):
-        from harness.compat.adapters import workload  # slow to import, and rarely needed
+    if kind == "workload":
+        from harness.compat.workloads import adapt_workload  # slow to import
 
-        return workload(plugin)
+        return adapt_workload(plugin)
     return plugin

@@ -88,8 +88,9 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
     `memory` (of processes) or `slots`. `claims`: those of the workload.
     `invariants`: whether processes checked rules about themselves. `under`: what the target
-    promised under each kind of fault, as far as it says. In runs of earlier releases
-    None, or a fault without harms, is what the classes say now."""
+    promised under each kind of fault, as far as it says. `protocol`: the plug-in that supplied the
+    workload's binding; empty if the target's own `Client` performed the operations. In runs of
+    earlier releases None, or a fault without harms, is what the classes say now."""
 
     classes: dict[str, str] = {}
     promises: list[str] | None = None
@@ -98,6 +99,7 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     claims: list[str] = []
     invariants: bool = False
     under: dict[str, Promise] = {}
+    protocol: str = "redis"  # the only one in earlier releases
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):

@@ -56,7 +56,7 @@ from harness.judging.expectation import expectation
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.violations.titles import title
-from harness.workloads.base import Noting, Scripted, UsesSeveralNodes, Workload
+from harness.workloads.base import Scripted, Workload
 
 
 def judge(
@@ -105,7 +105,7 @@ def judge(
     away = hardly_served(checked["availability"], faults=bool(record.faults))
     # A script blocks its few clients on purpose, so low availability does not weaken its result.
     told += [] if away is None or isinstance(workload, Scripted) else [away]
-    told += workload.notes() if isinstance(workload, Noting) else []
+    told += workload.notes()
     told += _promised(under, valid)
     notes = [*warnings, *told, *_notes(recorded, record, hits)]
     results = Results(
@@ -172,7 +172,7 @@ def _checkers(
             workload.reads,
             workload.keys_of,
             steady=not spec.is_recorded,
-            primary_part=workload.primary_part if isinstance(workload, UsesSeveralNodes) else None,
+            primary_part=workload.primary_part,
         ),
         "performance": Performance(spec.max_p99_s),
         **({} if spec.application is None else {"application": ExitCode()}),

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from harness.client import WriteConcern
 from harness.db import Discovers, Target, TargetOptions
 from harness.environments.external import parse_nodes
 from harness.environments.protocol import (
@@ -28,11 +29,12 @@ from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.redis.client import Guiding, WriteConcern
+from harness.redis.client import Guiding
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
+from harness.running.worker import Worker
 from harness.spec import ALL, NONE, Spec
-from harness.workloads.base import Divisible, Workload
+from harness.workloads.base import Workload
 
 TRAFFIC = "traffic.bin"  # what other programs say, in the folder of a run
 
@@ -47,6 +49,8 @@ class Parts:
     env: Environment
     target: Target
     workload: Workload
+    protocol: str
+    worker: type[Worker]
     system: System[Any, Any]
     plan: Plan
     faults: Sequence[Fault]
@@ -95,7 +99,7 @@ def assemble(
             "primary by querying the servers"
         )
     moving = spec.nemesis != ALL and any(f.traits.moves_slots for f in asked.faults.values())
-    workload = _workload(spec, env, target, folder, asked.workload, moving=moving)
+    workload = _workload(spec, env, target, folder, asked.workload, asked.protocol, moving=moving)
     _check_processes(spec, env, workload)
     if asked.concern is not None and isinstance(env, CanStart):
         _check_replicas(spec, asked.concern, target)
@@ -116,22 +120,31 @@ def assemble(
     return Parts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=made,
         faults=[asked.faults[kind] for kind in made.kinds], concern=asked.concern,
+        protocol=asked.protocol, worker=asked.worker,
     )  # fmt: skip
 
 
 def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:
     """Return another workload of a run, for a share of its clients."""
     moving = any(fault.traits.moves_slots for fault in parts.faults)
-    return _workload(spec, parts.env, parts.target, folder, type(parts.workload), moving=moving)
+    kind = type(parts.workload)
+    return _workload(spec, parts.env, parts.target, folder, kind, parts.protocol, moving=moving)
 
 
 def _workload(
-    spec: Spec, env: Environment, target: Target, folder: Path, kind: Any, *, moving: bool
+    spec: Spec,
+    env: Environment,
+    target: Target,
+    folder: Path,
+    kind: Any,
+    protocol: str,
+    *,
+    moving: bool,
 ) -> Workload:
     return make_workload(
         spec, env.nodes, target.describe(), key_prefix(env, folder), promises=target.promises,
         owned=isinstance(env, CanStart), replicas_of=partial(_replicas_of, target), kind=kind,
-        moving=moving,
+        moving=moving, protocol=protocol, leaderless=getattr(target, "leaderless", False),
     )  # fmt: skip
 
 
@@ -143,7 +156,7 @@ def _check_processes(spec: Spec, env: Environment, workload: Workload) -> None:
         raise UsageError(
             "--client-processes cannot be used in a simulation, which runs in a single process"
         )
-    if not isinstance(workload, Divisible):
+    if not workload.independent_keys:
         raise UsageError(
             f"--client-processes cannot be used with workload {spec.workload}, whose clients "
             "share state; use --workload register, set, counter, bank, lock, list-append or "

@@ -39,7 +39,6 @@ from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.streams import stream
 from harness.topology import Shard, Topology
-from harness.workloads.base import Divisible, UsesOtherKeys
 
 KEYS_APART: Final = 10**7  # the numbers of the keys of two processes
 LOOK_S: Final = 0.005  # between two looks at the topology
@@ -77,7 +76,7 @@ class _Child:
 
 
 class _Last(msgspec.Struct):
-    """What a process says in the end. `other_keys`: see `UsesOtherKeys`."""
+    """What a process says in the end. `other_keys`: see `Workload`."""
 
     other_keys: list[str] = []
     error: str = ""
@@ -156,7 +155,6 @@ def _read(file: Path) -> Iterator[Op]:
 
 def _noted(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
     """Yield operations, and note their keys and processes for the final reads."""
-    assert isinstance(run.workload, Divisible)
     used, reads, clients = run.workload.used, run.workload.reads, run.spec.concurrency
     for op in operations:
         if op.type == "invoke":
@@ -226,7 +224,7 @@ async def _work(
     told = [_topology(await reader.readline())]
     run.target.topology = lambda: told[0]  # type: ignore[method-assign]
     workload = workload_for(run.parts, own, run.folder.path)
-    clients = Clients(replace(run.parts, workload=workload), run.concern, workload.keys_of)
+    clients = Clients(replace(run.parts, workload=workload), workload.keys_of)
     writer = HistoryWriter(file)
 
     def record(op: Op) -> None:
@@ -257,7 +255,7 @@ async def _work(
         await asyncio.gather(*tasks, return_exceptions=True)
         closing.close()
         writer.close()
-    last.other_keys = list(workload.other_keys()) if isinstance(workload, UsesOtherKeys) else []
+    last.other_keys = list(workload.other_keys())
 
 
 def _topology(line: bytes) -> Topology:

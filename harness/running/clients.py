@@ -1,76 +1,68 @@
-"""The clients of a run: one for each worker, made anew when it has crashed."""
+"""Creates the workers of a run, each with its client host, timeout and stickiness."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Sequence
 
-from harness.redis.client import Apply, DatabaseClient, KeysOf, WriteConcern, concerned
-from harness.redis.client.connect_limit import AT_ONCE, Turns
-from harness.redis.client.write_concern import LEAST_TIMEOUT_S
+from harness.history.operations import Op
 from harness.running.assembly import Parts
+from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions
 from harness.streams import stream
-from harness.workloads.base import Patient
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 
 
 class Clients:
-    """Makes the clients of a run. `keys_of`: returns the keys of an operation."""
+    """The factory of a run's workers. `keys_of` returns the keys of an operation."""
 
-    def __init__(self, parts: Parts, concern: WriteConcern | None, keys_of: KeysOf) -> None:
-        self._spec, self._env, self._target = parts.spec, parts.env, parts.target
-        self._workload, self._concern, self._keys_of = parts.workload, concern, keys_of
-        self._turns = Turns()
-        self._connected: dict[int, DatabaseClient] = {}  # those that have not begun, by worker
+    def __init__(self, parts: Parts, keys_of: Callable[[Op], Sequence[str]]) -> None:
+        self._parts = parts
+        self._keys_of = keys_of
+        self._limit = ConnectLimit()
+        self._connected: dict[int, Worker] = {}  # connected in advance, and not yet in use
 
     async def connect(self) -> None:
-        """Connect the clients before their time begins: many need seconds for that."""
-        count = self._spec.concurrency
-        for first in range(0, count, AT_ONCE):
-            some = range(first, min(first + AT_ONCE, count))
+        """Connect all workers before the time limit starts, because many need seconds for it."""
+        count = self._parts.spec.concurrency
+        for first in range(0, count, MAX_CONNECTING):
+            some = range(first, min(first + MAX_CONNECTING, count))
             self._connected |= {worker: self.of(worker) for worker in some}
             await asyncio.gather(*(self._connected[worker].connect() for worker in some))
 
     async def close(self) -> None:
-        """Close those that have not begun; whoever drives the others closes them."""
-        for client in self._connected.values():
-            await client.close()
+        """Close the unused workers. The interpreter closes the others."""
+        for worker in self._connected.values():
+            await worker.close()
 
-    def of(self, worker: int) -> DatabaseClient:
-        """Return the client of a worker, connected if that has been done."""
+    def of(self, worker: int) -> Worker:
+        """Return the worker that was connected in advance, or else a new one."""
         if worker in self._connected:
             return self._connected.pop(worker)
-        workload, hosts = self._workload, self._env.client_hosts
-        apply: Apply = workload.apply
-        if self._concern is not None:
-            apply = concerned(apply, self._concern, workload.reads)
-        return DatabaseClient(
-            self._target,
-            hosts[worker % len(hosts)],
-            apply,
-            keys_of=self._keys_of,
-            reads=workload.reads,
-            forms=workload.forms,
+        parts, hosts = self._parts, self._parts.env.client_hosts
+        options = WorkerOptions(
+            host=hosts[worker % len(hosts)],
             timeout_s=self._timeout_s(worker),
-            stays=self._stubborn and worker % 4 > 1,
-            turns=self._turns,
+            keys_of=self._keys_of,
+            number=worker,
+            sticky=self._has_sticky_workers and worker % 4 > 1,
+            concern=parts.concern,
+            limit=self._limit,
         )
+        return parts.worker(parts.target, parts.workload, options)
 
     @property
-    def _stubborn(self) -> bool:
-        """Whether half of the clients stay with a primary until it fails. A target that promises
-        that a superseded primary refuses them must bear it."""
-        asked = self._spec.clients
-        return asked == "stubborn" or (asked is None and "fenced" in self._target.promises)
+    def _has_sticky_workers(self) -> bool:
+        """Whether half of the workers are sticky. That is the default for a database which
+        guarantees that a stale primary rejects operations."""
+        asked = self._parts.spec.clients
+        return asked == "stubborn" or (asked is None and "fenced" in self._parts.target.promises)
 
     def _timeout_s(self, worker: int) -> float:
-        """Return the time-out of a worker's operations: the one that is given, or one that the seed
-        draws. If all clients gave up at the same moment, none would hear what comes after it."""
-        spec, workload = self._spec, self._workload
+        """Return --timeout, or else a random timeout. If all workers timed out at the same moment,
+        none would observe the replies that arrive later."""
+        spec, concern = self._parts.spec, self._parts.concern
         if spec.timeout_s is not None:
             return spec.timeout_s
-        drawn = stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S)
-        least = workload.least_timeout_s if isinstance(workload, Patient) else 0.0
-        if self._concern is not None:
-            least += LEAST_TIMEOUT_S
-        return max(least, drawn)
+        least = self._parts.workload.least_timeout_s + (concern.least_timeout_s if concern else 0)
+        return max(least, stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S))

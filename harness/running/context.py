@@ -53,7 +53,7 @@ class RunContext:
         self.keys = parts.system.keys
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
-        self.clients = Clients(parts, self.concern, self.keys_of)
+        self.clients = Clients(parts, self.keys_of)
         self.primaries = Primaries(parts.env, parts.target, self.now)
         self.clocks: Clocks | None = None
         self.rivals: Rivals | None = None

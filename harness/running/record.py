@@ -75,6 +75,7 @@ def _asked(run: RunContext) -> Asked:
         claims=list(run.workload.claims()),
         invariants=isinstance(run.target, HasInvariants),
         under=_promises(run),
+        protocol=run.parts.protocol,
     )
 
 

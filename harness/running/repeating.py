@@ -21,7 +21,7 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.history.record import PlannedOperation
-from harness.workloads.base import TellsTime, Workload
+from harness.workloads.base import Workload
 
 
 class Repeated(msgspec.Struct, frozen=True):
@@ -57,5 +57,5 @@ def repeated(operations: Sequence[PlannedOperation], workload: Workload) -> Gene
     by_client: dict[int, list[PlannedOperation]] = {}
     for each in sorted(operations, key=lambda its: its.at_s):
         by_client.setdefault(each.client, []).append(each)
-    asked = workload.asked_now if isinstance(workload, TellsTime) else lambda f, value: value
+    asked = workload.asked_now
     return Repeated(by_client, asked)

@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from harness.client import WriteConcern
 from harness.db import LeavesToSentinels, StartedByCommand
 from harness.environments.nodes import node_names
 from harness.errors import UsageError
@@ -25,22 +26,22 @@ from harness.inputs.credentials import Credentials
 from harness.inputs.placement import naming
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.redis.client import WriteConcern, parse_concern
-from harness.redis.client.write_concern import LEAST_TIMEOUT_S
-from harness.registry import load
+from harness.registry import load, names
+from harness.running.worker import Worker
 from harness.running.world import with_world
 from harness.spec import ALL, APPLICATION, FLAGS, Spec
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.values import Values
 
 TARGETS, ENVIRONMENTS, WORKLOADS = "harness.targets", "harness.environments", "harness.workloads"
-MODELS = "harness.models"
+MODELS, BINDINGS, WORKERS = "harness.models", "harness.bindings", "harness.workers"
 
 
 @dataclass(frozen=True, kw_only=True)
 class Resolved:
     """What a spec names. `spec`: with the number of nodes, and the world that the seed draws.
-    `environment`, `target`, `workload`: classes. `faults`: one of each kind that is asked for, by
+    `environment`, `target`, `workload`, `worker`: classes. `protocol`: see `Asked`.
+    `faults`: one of each kind that is asked for, by
     name. `concern`: what must have a write before clients take it as acknowledged."""
 
     spec: Spec
@@ -48,6 +49,8 @@ class Resolved:
     environment: Any
     target: Any
     workload: Any
+    protocol: str
+    worker: type[Worker]
     faults: Mapping[str, Fault]
     concern: WriteConcern | None
 
@@ -79,7 +82,8 @@ def resolve(
     """Resolve a spec. `plan`: the faults to inject, in place of those that the spec names. Raises
     `UsageError` for names that mean nothing, and for options that they do not take."""
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
-    workload = _workload(spec)
+    protocol = _protocol(spec, target)
+    workload = _workload(spec, protocol)
     spec = _whole(spec, target, environment)
     _check_env_options(spec, getattr(environment, "options", {}))
     if plan is None:
@@ -97,8 +101,10 @@ def resolve(
         environment=environment,
         target=_target(spec, target),
         workload=workload,
+        protocol=protocol,
+        worker=_worker(protocol),
         faults={fault.name: fault for fault in faults},
-        concern=_concern(spec),
+        concern=_concern(spec, protocol),
     )
 
 
@@ -142,19 +148,61 @@ def _target(spec: Spec, kind: Any) -> Any:
     return kind.by_command
 
 
-def _workload(spec: Spec) -> Any:
-    """Return what makes the workload of a spec, given its options. Raises `UsageError`."""
+def _protocol(spec: Spec, target: Any) -> str:
+    """Return the protocol whose plug-in performs the operations of a run, or "" if the target has
+    a `Client` for the workload. Raises `UsageError` if neither applies."""
+    clients, protocol = getattr(target, "clients", {}), getattr(target, "protocol", "redis")
+    if spec.driver is not None and protocol:
+        return protocol
+    kind = load(WORKLOADS, spec.workload)
+    if kind.name in clients and not spec.is_recorded:
+        unsupported = {"--keys": spec.keys, "--value-size": spec.value_size}
+        for flag, value in unsupported.items():
+            if value is not None and spec.workload in names(WORKLOADS):
+                raise UsageError(f"{flag}: the client of target {spec.target} does not support it")
+        return ""
+    if protocol and workload_class(spec.workload, protocol).apply is not Workload.apply:
+        return protocol
+    if spec.is_recorded:
+        raise UsageError(f"--application and --driver cannot be used with target {spec.target}")
+    choices = f"choose --workload from: {', '.join(clients)}; or " if clients else ""
+    raise UsageError(
+        f"target {spec.target} has no client for workload {spec.workload}: {choices}add "
+        f"{kind.name!r} to the `clients` of the target's class"
+    )
+
+
+def workload_class(name: str, protocol: str) -> Any:
+    """Return the class of a workload, with its binding to a protocol if it has one. A user's
+    subclass of a database-neutral workload inherits the binding. Raises `UsageError`."""
+    kind = load(WORKLOADS, name)
+    for base in kind.__mro__:
+        entry = f"{protocol}.{vars(base).get('name')}"
+        if entry in names(BINDINGS) and issubclass(binding := load(BINDINGS, entry), base):
+            if kind is base:
+                return binding
+            if not issubclass(kind, binding):
+                return type(kind.__name__, (kind, binding), {"__module__": kind.__module__})
+    return kind
+
+
+def _workload(spec: Spec, protocol: str) -> Any:
+    """Return the factory of a spec's workload. Raises `UsageError`."""
     if spec.driver is not None:
         return partial(load(WORKLOADS, APPLICATION).by_driver, spec.workload)
-    return load(WORKLOADS, spec.workload)
+    return workload_class(spec.workload, protocol)
 
 
-def _concern(spec: Spec) -> WriteConcern | None:
-    concern = parse_concern(spec.write_concern)
-    if concern is not None and spec.timeout_s is not None and spec.timeout_s < LEAST_TIMEOUT_S:
+def _worker(protocol: str) -> type[Worker]:
+    return load(WORKERS, protocol) if protocol else Worker
+
+
+def _concern(spec: Spec, protocol: str) -> WriteConcern | None:
+    concern = _worker(protocol).parse_concern(spec.write_concern)
+    if concern and spec.timeout_s is not None and spec.timeout_s < concern.least_timeout_s:
         raise UsageError(
-            f"--write-concern requires a --timeout of at least {LEAST_TIMEOUT_S:g} s, because the "
-            "server can take that long to confirm a write"
+            f"--write-concern requires a --timeout of at least {concern.least_timeout_s:g} s, "
+            "because the server can take that long to confirm a write"
         )
     return concern
 
@@ -204,8 +252,9 @@ def workload_of(record: RunRecord) -> Workload:
     is gone."""
     nodes = record.nodes or node_names(record.spec.node_count)
     return make_workload(
-        record.spec, nodes, record.target, record.prefix, promises=promises_of(record)
-    )
+        record.spec, nodes, record.target, record.prefix, promises=promises_of(record),
+        protocol=(record.asked or Asked()).protocol,
+    )  # fmt: skip
 
 
 def make_workload(
@@ -219,13 +268,18 @@ def make_workload(
     replicas_of: Callable[[Sequence[str]], int] | None = None,
     kind: Any = None,
     moving: bool = False,
+    protocol: str | None = None,
+    leaderless: bool = False,
 ) -> Workload:
     """Return the workload of a spec; raises `UsageError` for an unknown one. `info`: what is known
-    of the target. `promises`, `owned`, `replicas_of`, `moving`: see `WorkloadOptions`; without
-    `promises`, those of the target's class. `kind`: the class, if it has been resolved."""
+    of the target. `promises`, `owned`, `replicas_of`, `moving`, `leaderless`: see
+    `WorkloadOptions`. `promises` and `protocol` default to those of the target's class.
+    `kind`: the class, if it has been resolved."""
     if promises is None:
         promises = load(TARGETS, spec.target).promises
-    made: Workload = (kind or _workload(spec))(
+    if protocol is None:
+        protocol = _protocol(spec, load(TARGETS, spec.target))
+    made: Workload = (kind or _workload(spec, protocol))(
         WorkloadOptions(
             nodes=tuple(nodes),
             concurrency=spec.concurrency,
@@ -237,11 +291,12 @@ def make_workload(
             clock_error_ms=info.clock_error_ms,
             owned=owned,
             max_loss_s=spec.max_loss_s,
-            concern=parse_concern(spec.write_concern),
+            concern=_worker(protocol).parse_concern(spec.write_concern),
             values=Values(spec.seed, spec.value_size),
             keys=spec.keys,
             replicas_of=replicas_of,
             moving=moving,
+            leaderless=leaderless,
         )
     )
     return made

@@ -15,7 +15,6 @@ from harness.redis.client import RedisConnection
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.topology import slot_of
-from harness.workloads.base import UsesOtherKeys
 
 UNLINKED_AT_ONCE = 500  # keys whose removal is sent in one write
 
@@ -35,8 +34,7 @@ async def give_back(run: RunContext) -> None:
 
 
 async def _delete_keys(run: RunContext) -> None:
-    others = run.workload.other_keys() if isinstance(run.workload, UsesOtherKeys) else ()
-    used = [*run.keys, *others]
+    used = [*run.keys, *run.workload.other_keys()]
     for each in run.target.topology().shards:
         keys = [key for key in used if each.serves(slot_of(key))]
         if not keys:

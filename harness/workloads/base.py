@@ -1,4 +1,4 @@
-"""The workload protocol, and helpers that several workloads share."""
+"""The workload interface, and helpers that several workloads share."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from harness.checkers.durability.ledger import Effect, Traced
 from harness.checkers.durability.log_audit import LogAudit
 from harness.checkers.verdict import Checker
+from harness.client import WriteConcern
 from harness.db import Disturbance, Target
 from harness.environments.protocol import Environment
 from harness.generators import (
@@ -31,22 +32,31 @@ from harness.generators import (
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
-from harness.redis.client import Form, RedisConnection, WriteConcern, replies
 from harness.workloads.values import Values
 
 
 @dataclass(frozen=True, kw_only=True)
 class WorkloadOptions:
-    """`nodes`: the target's nodes, the initial primary first. `prefix`: starts every key on the
-    server. `promises`: the target's guarantees, see `Target`. `timeout_s`: of every operation, if
-    one is given. `reads_percent`: the share of reads among the operations; None: the workload's.
-    `server`: the name and version of the server, if it is known. `clock_error_ms`: see `Target`.
-    `owned`: the harness has started the servers, and knows all replicas. `max_loss_s`: acknowledged
-    writes may be lost, but none that is older, see the claim `loss`. `concern`: what must have a
-    write before it counts as acknowledged, so that others may be read and lost. `values`: what is
-    stored for the numbers that are written. `keys`: how many are written once and read until the
-    end; None: the workload's own number. `replicas_of`: returns how many replicas the shard of some
-    keys has; None: all nodes are of one shard. `moving`: a fault that was named moves slots."""
+    """The settings of a run that concern its workload.
+
+    Attributes:
+        nodes: The database's nodes, the initial primary first.
+        concurrency: The number of workers.
+        prefix: The prefix of every key on the server.
+        promises: The database's guarantees.
+        timeout_s: The timeout of every operation, if --timeout is set.
+        reads_percent: The share of reads; None for the workload's default.
+        server: The name and version of the server, if known.
+        clock_error_ms: The maximum error of the nodes' clocks without clock faults.
+        owned: Whether the harness started the servers, and so knows all replicas.
+        max_loss_s: The age up to which acknowledged writes may be lost; see the check `loss`.
+        concern: The acknowledgements required for each write.
+        values: The encoding of written numbers as bytes.
+        keys: The number of keys that are written once and read until the end; None for the default.
+        replicas_of: Returns the number of replicas for some keys; None if there is one shard.
+        moving: Whether a requested fault migrates slots.
+        leaderless: Whether every node accepts every operation.
+    """
 
     nodes: tuple[str, ...]
     concurrency: int
@@ -63,6 +73,7 @@ class WorkloadOptions:
     keys: int | None = None
     replicas_of: Callable[[Sequence[str]], int] | None = None
     moving: bool = False
+    leaderless: bool = False
 
     def reads_or(self, percent: int) -> int:
         """Return `reads_percent`, or this default if it is not set."""
@@ -70,7 +81,7 @@ class WorkloadOptions:
 
     @property
     def exposes(self) -> bool:
-        """Whether answers may depend on what is not acknowledged yet, and no concern protects."""
+        """Whether replies may show writes that the write concern has not confirmed yet."""
         return self.concern is not None and "fenced" not in self.promises
 
     def replicas(self, keys: Sequence[str] = ()) -> int:
@@ -78,107 +89,101 @@ class WorkloadOptions:
         return len(self.nodes) - 1 if self.replicas_of is None else self.replicas_of(keys)
 
     def is_everywhere(self, reached: int, role: Any, keys: Sequence[str] = ()) -> bool:
-        """Return whether every replica of the shard of some keys has what WAIT told of, given its
-        reply and that to ROLE on the same connection."""
-        others = self.replicas(keys)
-        return self.owned and reached >= others == replies.replicas(role) > 0
+        """Return whether all replicas of some keys have a write.
+
+        `reached` replicas acknowledged it. `role` is the node's report on itself afterwards:
+        ["master", offset, replicas], where each replica begins with its host and port.
+        """
+        if not isinstance(role, list) or len(role) != 3 or role[0] != "master":
+            return False
+        distinct = len({tuple(each[:2]) for each in role[2]})  # one may be connected twice
+        return self.owned and reached >= self.replicas(keys) == distinct == len(role[2]) > 0
 
 
-class Workload(Protocol):
-    """Client operations, and claims about their history.
+class Workload:
+    """A generator of abstract operations, and the checkers for their history.
 
-    `depends_on`: the disturbances that its claims depend on, besides those of the target.
-    `reads`: kinds of operation that can't write. `forms`: the kinds sent as a script or a
-    transaction, or the ways (`how`) that are. `minimum`: how many operations of each kind must
-    succeed for a run to be conclusive.
+    Only `generator` and `claims` are required. The database's client for `name` performs the
+    operations. A workload that is specific to one protocol implements `apply` instead; a *binding*
+    is a subclass that adds `apply` to a database-neutral workload.
+
+    Attributes:
+        name: The key in `Database.clients`.
+        reads: The kinds of operation that never write, so that any error means `fail`.
+        minimum: The successful operations of each kind that a valid verdict requires.
+        depends_on: The disturbances that can affect the checks, besides those of the database.
+        least_timeout_s: The shortest timeout that its operations tolerate.
+        independent_keys: Whether every value is [key, ...] with an integer key, and keys do not
+            depend on each other. --client-processes requires this.
+        used: The integer keys that need a final read, in order of first use.
+        forms: For `apply`: the kinds or variants of operation that are not sent as one command.
     """
 
-    name: str
-    depends_on: frozenset[Disturbance]
-    reads: frozenset[str]
-    forms: Mapping[str, Form]
-    minimum: Mapping[str, int]
+    name = ""
+    reads: frozenset[str] = frozenset()
+    minimum: Mapping[str, int] = {}
+    depends_on: frozenset[Disturbance] = frozenset()
+    least_timeout_s = 0.0
+    independent_keys = False
+    forms: Mapping[str, str] = {}
+
+    def __init__(self, options: WorkloadOptions | None = None) -> None:
+        self.options = options or WorkloadOptions(nodes=(), concurrency=1)
+        self.used: dict[int, None] = {}
 
     def generator(self) -> Generator:
-        """Return the operations while faults are injected; unbounded."""
-        ...
-
-    def final(self) -> Generator | None:
-        """Return the operations after healing, or None; called when the main part has ended."""
-        ...
-
-    def keys_of(self, op: Op, /) -> Sequence[str]:
-        """Return the server keys that an operation uses; the operation is routed by them."""
-        ...
-
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        """Send an operation's commands and return its completion. Raises redis-py's errors."""
-        ...
+        """Return the unbounded operations to run while faults are injected."""
+        raise NotImplementedError(f"{type(self).__name__} does not implement generator()")
 
     def claims(self) -> dict[str, Checker]:
-        """Return the checkers by the names of their claims."""
-        ...
+        """Return the checkers by name."""
+        raise NotImplementedError(f"{type(self).__name__} does not implement claims()")
 
+    def final(self) -> Generator | None:
+        """Return the operations to run after all faults are healed, if any."""
+        return None
 
-@runtime_checkable
-class Patient(Protocol):
-    """A workload whose operations may take a while. `least_timeout_s`: that of any client."""
+    def keys_of(self, op: Op, /) -> Sequence[str]:
+        """Return the server keys of an operation, which select its shard."""
+        return ()
 
-    least_timeout_s: float
+    def other_keys(self) -> Iterable[str]:
+        """Return auxiliary keys written so far, which are deleted with the others after the run."""
+        return ()
+
+    def on_send(self, op: Op, /) -> None:
+        """Note that an operation is about to be sent on an open connection."""
+
+    def malformed(self, op: Op, value: Any, /) -> str | None:
+        """Return the expected format if a client completed `op` with a value of another format."""
+        if self.independent_keys and not (is_list(value, 2) and value[0] == op.value[0]):
+            return f"[{op.value[0]}, ...]"
+        return None
+
+    def asked_now(self, f: str, value: Any, /) -> Any:
+        """Return the value with which to replay an invocation, with any timestamps updated."""
+        return value
+
+    def primary_part(self, pair: Pair, /) -> Pair | None:
+        """Return the part of an operation that the primary served, to measure availability; None
+        if it used only other nodes."""
+        return pair
+
+    def notes(self) -> Sequence[str]:
+        """Return the limitations of this run's checks, to print with the verdict."""
+        return ()
+
+    async def apply(self, connection: Any, op: Op, /) -> Op:
+        """Send an operation's commands on a connection of the protocol; return its completion."""
+        raise NotImplementedError
 
 
 @runtime_checkable
 class Prepared(Protocol):
-    """A workload that queries the server before it begins."""
+    """A workload with `apply` that queries the server before the run."""
 
-    async def prepare(self, connection: RedisConnection) -> None:
-        """Query the server; called once, with a connection to a primary. Raises `UsageError`."""
-        ...
-
-
-@runtime_checkable
-class TellsTime(Protocol):
-    """A workload whose invocations tell when they are made."""
-
-    def asked_now(self, f: str, value: Any, /) -> Any:
-        """Return the value of an invocation that is made now, given that of an earlier one."""
-        ...
-
-
-@runtime_checkable
-class UsesSeveralNodes(Protocol):
-    """A workload whose operations can succeed without a reply from the primary."""
-
-    def primary_part(self, pair: Pair, /) -> Pair | None:
-        """Return an operation with the outcome and completion time of its commands for the primary;
-        None if it has no such commands. Availability is measured from the result."""
-        ...
-
-
-@runtime_checkable
-class UsesOtherKeys(Protocol):
-    """A workload that writes keys beside those of `keys_of`, on the way to these."""
-
-    def other_keys(self) -> Iterable[str]:
-        """Return those that may exist by now; they are removed with the others in the end."""
-        ...
-
-
-@runtime_checkable
-class Divisible(Protocol):
-    """A workload whose clients may be in several processes, each with keys of its own. The value of
-    each operation is the number of a key and something more; keys do not depend on each other.
-    `used`: the numbers of those that are read in the end."""
-
-    used: dict[int, None]
-
-
-@runtime_checkable
-class Noting(Protocol):
-    """A workload that does not judge all that its name promises."""
-
-    def notes(self) -> Sequence[str]:
-        """Return what a reader of the verdict must know, in words."""
+    async def prepare(self, connection: Any, /) -> None:
+        """Query a primary. Raises `UsageError` if the workload cannot run on it."""
         ...
 
 
@@ -201,6 +206,16 @@ class Scripted(Protocol):
     async def play(self, stage: ScriptContext) -> None:
         """Run the script. Raises `EnvironmentFailed` if it can't be completed."""
         ...
+
+
+def is_list(value: Any, *lengths: int) -> bool:
+    """Return whether a value is a list with one of the given lengths."""
+    return isinstance(value, list) and len(value) in lengths
+
+
+def is_number(value: Any) -> bool:
+    """Return whether a value is an integer, or None for a missing key."""
+    return value is None or type(value) is int
 
 
 def beside(key: str) -> str:

@@ -1,16 +1,13 @@
-"""Run transactions (MULTI and Lua scripts) that read and write several keys in one slot."""
+"""Run transactions that read and write several registers."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from harness.workloads.transactions import OnGroups
+from harness.workloads.transactions import TransactionWorkload
 
 
-class RwRegister(OnGroups):
+class RwRegister(TransactionWorkload):
     """Claim: the transactions on each group of registers are linearizable. The strongest level of
     isolation that held is measured."""
 
     name = "rw-register"
     writes = "w"
-    minimum: Mapping[str, int] = {"read": 5, "mget": 5, "txn": 20, "script": 5}

@@ -1,133 +1,87 @@
-"""Transactions on several keys of one slot, by MULTI and EXEC or by a script: of registers, or of
-lists. Every value is written once, so that a read tells whose write it saw."""
+"""Transactions on groups of registers or lists: the base of `rw-register` and `list-append`.
+
+Every value is written once, so that a read identifies the write that it observed.
+"""
 
 from __future__ import annotations
 
-import re
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
 import msgspec
-import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.aborts import AbortedForAReason
 from harness.checkers.datatypes.transactions import StrongestLevel
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
-from harness.history.recorded import Recorded
 from harness.models.transactions import Transactions
-from harness.redis.bindings import transaction_scripts, transaction_watch
-from harness.redis.bindings.transaction_pipelines import IN_PIPELINE, in_pipeline
-from harness.redis.bindings.transaction_watch import (
-    ABORTED,
-    DISCARDED,
-    REFUSED,
-    give_up,
-    send_watched,
-)
-from harness.redis.bindings.transaction_writes import APART, NEVER, OF_LISTS, OF_REGISTERS, Writes
-from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
-from harness.workloads.base import WorkloadOptions, final_reads, in_groups, log_claims
+from harness.workloads.base import Workload, final_reads, in_groups, is_list, is_number
 
-KEYS = 3
+KEYS = 3  # per group
 GROUP = 5  # workers per group of keys
 OPERATIONS_A_GROUP = 300  # so that a read of all lists fits into a line of the history
 READS_PERCENT = 40
-SCRIPTS_PERCENT = 30  # of the transactions that write
-WATCHED_PERCENT = 15  # likewise
-# How transactions are sent, beside scripts: in some a command fails, and the others take effect.
-WITH_ERROR = "with an error"
-WAYS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
-SLOW_ONE_IN = 6  # transactions that write, whose client pauses before EXEC
-PAUSE_S = 0.05
 READ_ALL = [["r", k, None] for k in range(KEYS)]
-BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # versions that lack it, and LMOVE
-UNTRIED = "not sent before its commands have succeeded in a transaction"
 
 
 class ReadsAndWrites(msgspec.Struct, frozen=True):
-    """Transactions that read all keys of a group, and ones that read and write some, each `txn` (by
-    EXEC), `script`, or `watched` (by WATCH and EXEC, if what was read has not changed). `writes`:
-    the kind of their writes. Of registers, MGETs of some, too. `scripts`: the ways of scripts;
-    `by`: those of writes."""
+    """Generates `read`, which reads all keys of a group, and `txn`, which reads and writes some.
+
+    Attributes:
+        writes: The kind of step that writes.
+        count: The number of writes so far.
+    """
 
     group: int
     reads_percent: int
     writes: Literal["w", "append"]
-    scripts: Sequence[str | None] = transaction_scripts.WAYS
-    by: Sequence[int] = (0,)
     count: int = 0
 
     def next(self, ctx: Context, /) -> Step:
-        draw = ctx.rng.randrange
-        if draw(100) < self.reads_percent:
-            if draw(2) or self.writes == "append":
-                return invocation(ctx, "read", [self.group, READ_ALL]), self
-            some = ctx.rng.sample(range(KEYS), ctx.rng.randint(2, KEYS))
-            return invocation(ctx, "mget", [self.group, [["r", k, None] for k in some]]), self
-        share, pick = draw(100), ctx.rng.choice
-        if share < SCRIPTS_PERCENT:
-            f, how = "script", pick(self.scripts)
-        elif share < SCRIPTS_PERCENT + WATCHED_PERCENT:
-            f, how = "watched", pick(transaction_watch.WAYS)
-        else:
-            f, how = "txn", pick(WAYS)
-        count, steps = self.count, []
-        if f == "watched":
-            steps = [["r", k, None] for k in ctx.rng.sample(range(KEYS), ctx.rng.randint(1, KEYS))]
-        for k in sorted(ctx.rng.sample(range(KEYS), ctx.rng.randint(1, KEYS))):
-            if draw(2) and how is None:  # one that fails does not tell what it has read
-                steps.append(["r", k, None])
-            count += 1
-            steps.append([self.writes, k, pick(self.by) * APART + count])
-        return invocation(ctx, f, [self.group, steps], how=how), replace(self, count=count)
+        if ctx.rng.randrange(100) < self.reads_percent:
+            return self._read(ctx), self
+        op = self._write(ctx)
+        written = sum(what != "r" for what, _, _ in op.value[1])
+        return op, replace(self, count=self.count + written)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         return self
 
+    def _read(self, ctx: Context) -> Op:
+        return invocation(ctx, "read", [self.group, READ_ALL])
 
-class OnGroups:
-    """The common part of both workloads. `writes`: the kind of their writes."""
+    def _write(self, ctx: Context) -> Op:
+        return invocation(ctx, "txn", [self.group, self._steps(ctx)])
+
+    def _steps(
+        self, ctx: Context, *, reads: bool = True, offset: Callable[[], int] = lambda: 0
+    ) -> list[Any]:
+        """Return writes of some keys, half of them after a read. `offset()` is added to a value."""
+        steps: list[Any] = []
+        keys = sorted(ctx.rng.sample(range(KEYS), ctx.rng.randint(1, KEYS)))
+        for value, k in enumerate(keys, self.count + 1):
+            if ctx.rng.randrange(2) and reads:
+                steps.append(["r", k, None])
+            steps.append([self.writes, k, offset() + value])
+        return steps
+
+
+class TransactionWorkload(Workload):
+    """Transactions whose write steps are of the kind `writes`."""
 
     writes: Literal["w", "append"]
-    depends_on: frozenset[Disturbance] = frozenset()
-    reads = frozenset({"read", "mget"})
-    blind: frozenset[str] = frozenset()
-    protected: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = {
-        "txn": "exec", "read": "exec", "watched": "exec", "script": "plain-script",
-    }  # fmt: skip
-
-    def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self._values = options.values
-        self.used: dict[int, None] = {}
-        self._scripts = transaction_scripts.Scripts()
-        self._writes = Writes(options.values, appends=self.writes == "append")
-        # Where a server may lack a command, or refuse it to its user, a script would stop halfway,
-        # and without MULTI what is to be given up would be written. So there these wait until their
-        # commands have succeeded in a transaction.
-        self._has_all = options.owned and not BEFORE_COPY.match(options.server)
-        self._executed: set[str] = set()
-        self._others: dict[str, None] = {}
+    reads = frozenset({"read"})
+    minimum: Mapping[str, int] = {"read": 5, "txn": 20}
+    independent_keys = True
 
     def generator(self) -> Generator:
-        reads = self._options.reads_or(READS_PERCENT)
-        # A function stays on the server, so it is for those that the harness has started.
-        functions = self._options.owned
-        ways = transaction_scripts.WAYS_WITH_FUNCTIONS if functions else transaction_scripts.WAYS
-        by = OF_LISTS if self.writes == "append" else OF_REGISTERS
-        return in_groups(
-            self._options.concurrency,
-            GROUP,
-            lambda group: ReadsAndWrites(group, reads, self.writes, ways, by),
-            self._values.at_most(OPERATIONS_A_GROUP),
-        )
+        operations = self.options.values.at_most(OPERATIONS_A_GROUP)
+        return in_groups(self.options.concurrency, GROUP, self._on_group, operations)
+
+    def _on_group(self, group: int) -> Generator:
+        return ReadsAndWrites(group, self.options.reads_or(READS_PERCENT), self.writes)
 
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used), READ_ALL)
@@ -136,137 +90,29 @@ class OnGroups:
         return {
             "linearizable": Linearizable(Transactions(registers=range(KEYS))),
             "isolation": StrongestLevel(),
-            "aborts": AbortedForAReason(ABORTED),
-            **log_claims(self, self._options),
         }
 
     def _name(self, group: int, k: int) -> str:
-        return f"{self._options.prefix}{self.writes[0]}{{{group}}}{k}"
+        return f"{self.options.prefix}{self.writes[0]}{{{group}}}{k}"
 
     def keys_of(self, op: Op) -> list[str]:
         group, steps = op.value
         return [self._name(group, k) for _, k, _ in steps]
 
-    def other_keys(self) -> Iterable[str]:
-        return self._others
+    def on_send(self, op: Op) -> None:
+        self.used.setdefault(op.value[0])
 
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+    def malformed(self, op: Op, value: Any) -> str | None:
         group, steps = op.value
-        self.used.setdefault(group)
-        if op.f == "mget":
-            reply, role = await with_role(connection, "MGET", *self.keys_of(op))
-            values = replies.array("MGET", reply, length=len(steps))
-            read = [["r", k, self._values.number("MGET", v)]
-                    for (_, k, _), v in zip(steps, values, strict=True)]  # fmt: skip
-            return op.completed("ok", value=[group, read], role=role)
-        parts = [self._commands(group, step) for step in steps]
-        commands = [command for part in parts for command in part]
-        self._others |= {part[0][1]: None for part in parts if len(part) > 1}
-        how, role, result = op.how, None, None
-        if op.f == "script":
-            if not self._has(command[0] for command in commands):
-                return op.completed("fail", error=UNTRIED)
-            names = list(dict.fromkeys([*self.keys_of(op), *(command[1] for command in commands)]))
-            result, how = await self._scripts.run(connection, names, commands, how)
-        elif op.f == "watched":
-            reads = sum(what == "r" for what, _, _ in steps)
-            assert how is not None
-            result = await send_watched(connection, commands[:reads], commands[reads:], how)
-            if result is None:
-                return op.completed("fail", error=ABORTED)
-        else:
-            result, role = await self._by_exec(connection, op, commands, len(parts[0]))
-        if result is None:  # a script that failed at its end
-            return op.completed("ok", how=how)
-        done, left = [], iter(result)
-        for (what, k, value), part in zip(steps, parts, strict=True):
-            *_, reply = [next(left) for _ in part]
-            done.append([what, k, self._seen(what, value, part[-1][0], reply)])
-        return op.completed(
-            "ok", value=[group, done], role=role if op.f == "read" else None, how=how
-        )
+        has_steps = is_list(value, 2) and value[0] == group and is_list(value[1], len(steps))
+        if has_steps and all(map(self._completes, steps, value[1])):
+            return None
+        result = "a list of integers" if self.writes == "append" else "an integer or None"
+        return f"[{group}, steps] with {result} in each read"
 
-    async def _by_exec(
-        self, connection: RedisConnection, op: Op, commands: list[tuple[Any, ...]], first: int
-    ) -> tuple[list[Any], str | None]:
-        """Send a transaction; return its replies, and the role of the node. `first`: how many
-        commands are those of its first step."""
-        group, steps = op.value
-        if op.how == IN_PIPELINE:
-            own = f"{self._name(group, steps[0][1])}-{steps[0][2]}"
-            self._others[own] = None
-            keeps = "fenced" in self._options.promises
-            return await in_pipeline(connection, own, commands, keeps=keeps), None
-        slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
-        pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._name(group, steps[0][1])
-        if op.how == WITH_ERROR:
-            wrong = first
-            commands = [*commands[:first], ("HSET", name, "f", "v"), *commands[first:]]
-        elif op.how is not None and self._has(["MULTI"]):
-            (never,) = self._writes.commands(name, NEVER + steps[-1][2] % APART)
-            await give_up(connection, never, op.how)
-        result, role = await whole_transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
-        self._executed.update(["MULTI"], (command[0] for command in commands))
-        if slow and role == "replica" and await _is_read_only(connection):
-            raise replies.WrongReply(
-                "EXEC", result, "an error, because a read-only replica must not execute writes"
-            )
-        return result, role
-
-    def _has(self, commands: Iterable[str]) -> bool:
-        """Return whether the server is known to execute some commands for this user."""
-        return self._has_all or self._executed.issuperset(commands)
-
-    def _commands(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
-        what, k, value = step
-        name = self._name(group, k)
-        if what != "r":
-            return self._writes.commands(name, value)
-        return (("LRANGE", name, 0, -1) if self.writes == "append" else ("GET", name),)
-
-    def _seen(self, what: str, value: Any, command: str, reply: Any) -> Any:
-        """Return the value of a step, from the reply to its last command. Raises `WrongReply`."""
-        if what != "r":
-            self._writes.check(value, command, reply)
-            return value
+    def _completes(self, step: list[Any], done: Any) -> bool:
+        if step[0] != "r" or not is_list(done, 3) or done[:2] != step[:2]:
+            return bool(done == step)
         if self.writes == "append":
-            return self._values.numbers(command, reply)
-        return self._values.number(command, reply)
-
-    def wrote(self, op: Op) -> bool:
-        return op.f in ("txn", "script", "watched")
-
-    def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
-        """Return how often transactions succeeded that were sent in one of several ways."""
-        ways = [
-            f"{p.invoke.f} {p.done.how}"
-            for p in recorded.pairs
-            if p.done is not None and p.type == "ok" and p.done.how is not None
-        ]
-        return dict(sorted(Counter(ways).items()))
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        group, steps = op.value
-        return [self._effect(group, k, v) for what, k, v in steps if what != "r"]
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the writes of the values that were read; its own writes are in `effects`."""
-        group, steps = op.value
-        return [
-            self._effect(group, k, each)
-            for what, k, value in steps
-            if what == "r"
-            for each in (value if isinstance(value, list) else (value,))
-            if each is not None
-        ]
-
-    def _effect(self, group: int, k: int, value: int) -> tuple[str, ...]:
-        return self._writes.logged(self._name(group, k), value)
-
-
-async def _is_read_only(connection: RedisConnection) -> bool:
-    """Return whether a replica refuses writes, as it does unless `replica-read-only no` is set."""
-    try:
-        return "slave_read_only:0" not in str(await connection.call("INFO", "replication"))
-    except rx.ResponseError:
-        return False  # nobody may ask
+            return isinstance(done[2], list) and all(type(each) is int for each in done[2])
+        return is_number(done[2])

@@ -18,8 +18,8 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from harness.client import WrongReply
 from harness.history.events import LogEntry
-from harness.redis.client import WrongReply, replies
 from harness.streams import stream
 
 PERIOD: Final = 1024  # after so many numbers the rule begins again
@@ -87,7 +87,9 @@ class Values:
 
     def numbers(self, command: str, reply: Any) -> list[int]:
         """Return the numbers of an array of stored values. Raises `WrongReply`."""
-        made = [self.number(command, each) for each in replies.array(command, reply)]
+        if not isinstance(reply, list):
+            raise WrongReply(command, reply, "an array")
+        made = [self.number(command, each) for each in reply]
         if None in made:
             raise WrongReply(command, reply, "an array without nil")
         return made  # type: ignore[return-value]

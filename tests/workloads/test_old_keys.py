@@ -6,8 +6,8 @@ import random
 
 from harness.generators import Context, Generator, Nothing
 from harness.history.operations import Op
+from harness.redis.bindings.old_keys import FIRST, OldKeys
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.old_keys import FIRST, OldKeys
 from harness.workloads.values import Values
 
 

@@ -15,11 +15,10 @@ from harness.history.record import Results
 from harness.redis.bindings.transaction_pipelines import in_pipeline
 from harness.redis.bindings.transaction_watch import DISCARDED
 from harness.redis.bindings.transaction_writes import APART, RENAME
+from harness.redis.bindings.transactions import SLOW_ONE_IN, WITH_ERROR, RedisRwRegister
 from harness.redis.client import WrongReply
 from harness.redis.resp import Error
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.rw_register import RwRegister
-from harness.workloads.transactions import SLOW_ONE_IN, WITH_ERROR
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
@@ -68,7 +67,7 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
         reads = sum(what == "r" for what, _, _ in steps)
         return op.f, op.how, reads, [value // APART for what, _, value in steps if what == "w"]
 
-    generator = RwRegister(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
+    generator = RedisRwRegister(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
     context, missing = Context(0, 0, 0, random.Random(seed), 1, 1, 1), list(map(shape, SCRIPT))
     for _ in range(30_000):
         op, generator = generator.next(context)

@@ -9,8 +9,8 @@ import pytest
 from harness.history.files import read_history
 from harness.history.recorded import Recorded
 from harness.pipeline import execute
-from harness.registry import load
 from harness.results import plan_run
+from harness.running.resolving import workload_class
 from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 from tests.support.exploration import soak
@@ -33,6 +33,6 @@ def test_each_way_is_used_with_any_number_of_clients(
     run = plan_run(tmp_path, spec.directory_name)
     execute(spec, run)
     recorded = Recorded(read_history(run.history)[0])
-    effects = load("harness.workloads", workload)(OPTIONS).had_effect(recorded)
+    effects = workload_class(workload, "redis")(OPTIONS).had_effect(recorded)
     assert effects.keys() == WAYS[workload]
     assert min(effects.values()) * 4 > max(effects.values())

@@ -29,7 +29,7 @@ class Availability:
     the first attempt to the next success, in the whole database or in any one shard. `reads`: kinds
     of operation that can't write. `keys_of`: returns the keys of an operation. `steady`: clients
     always have something to do; an application may not, and then only the time counts for which its
-    writes failed. `primary_part`: see `UsesSeveralNodes`."""
+    writes failed. `primary_part`: see `Workload`."""
 
     def __init__(
         self,

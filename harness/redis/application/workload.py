@@ -43,10 +43,10 @@ from harness.running.context import RunContext
 from harness.running.phases import PHASES, Phase, recording_phases
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
-from harness.workloads.base import WorkloadOptions
+from harness.workloads.base import Workload, WorkloadOptions
 
 
-class Application:
+class Application(Workload):
     """Claim: what the database answered an application is linearizable, and what it acknowledged is
     kept."""
 
@@ -57,6 +57,7 @@ class Application:
     minimum: Mapping[str, int] = {}
 
     def __init__(self, options: WorkloadOptions) -> None:
+        super().__init__(options)
         self._model = model_of_commands(options.server)
         self.analyzer = Analyzer(self._model)
 

@@ -1,15 +1,12 @@
-"""Clients of a Redis-like server.
+"""The Redis client: connections, reply validation, error classification and topology discovery.
 
-`connection` is one connection, `replies` the kinds of reply that commands have, `outcomes` the
-table that maps errors to fail or info, `client` the client of a worker, `concern` what must have a
-write before that client takes it as acknowledged, `guide` how it learns from servers alone where
-primaries are, `switchboard` its other connections, `tls` whether one side alone has TLS.
+`worker` combines them into the worker that performs the operations of a run.
 """
 
+from harness.client import ConnectFailed, WrongReply
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
 from harness.redis.client.connection import (
-    ConnectFailed,
     Lender,
     RedisConnection,
     error_of_exec,
@@ -21,10 +18,8 @@ from harness.redis.client.connection import (
 from harness.redis.client.discovery import Guide, Guiding
 from harness.redis.client.errors import DEFINITE_CODES, Form, error_code, outcome_of
 from harness.redis.client.parsers import SYNC_PARSER
-from harness.redis.client.replies import WrongReply
 from harness.redis.client.tls import mismatch
-from harness.redis.client.worker import Apply, DatabaseClient, KeysOf, Router
-from harness.redis.client.write_concern import WriteConcern, concerned, parse_concern
+from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
 
 __all__ = [
     "DEFINITE_CODES",
@@ -32,14 +27,11 @@ __all__ = [
     "Apply",
     "ConnectFailed",
     "Credentials",
-    "DatabaseClient",
     "Form",
     "Guide",
     "Guiding",
-    "KeysOf",
     "Lender",
     "RedisConnection",
-    "Router",
     "WriteConcern",
     "WrongReply",
     "concerned",

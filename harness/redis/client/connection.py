@@ -22,13 +22,13 @@ from redis.asyncio.connection import (
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
+from harness.client import ConnectFailed, WrongReply
 from harness.errors import reason
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
 from harness.redis.client.parsers import ASYNC_PARSER
-from harness.redis.client.replies import WrongReply
 from harness.topology import Topology
 
 _pack: Callable[[tuple[Any, ...]], bytes] | None = None
@@ -36,13 +36,6 @@ with contextlib.suppress(ImportError):  # redis-py works without it too
     import hiredis
 
     _pack = hiredis.pack_command
-
-
-class ConnectFailed(Exception):
-    """Connecting or shaking hands failed: the operation was never sent. `wrong_reply`: the server
-    answered the handshake, but with a reply that no right server gives."""
-
-    wrong_reply = False
 
 
 class Lender(Protocol):

@@ -1,33 +1,32 @@
-"""More connections of one client, to nodes of its choice, for operations that need several.
+"""A worker's pool of additional connections, for operations that use several at once.
 
-They are kept from one operation to the next: connecting costs more than most operations do, and
-what an earlier one has left behind on a connection is tested by the next.
+Connections are reused because connecting costs more than most operations, and because the next
+operation then tests any state that an earlier operation left on the connection.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from harness.redis.client.connect_limit import Turns
 from harness.redis.client.connection import RedisConnection
+from harness.running.worker import ConnectLimit
 from harness.topology import Topology
 
 CONNECT_S = 1.0
 
 
-class Switchboard:
-    """Implements `Lender`. `topology`: returns the shards as they are now."""
+class ConnectionPool:
+    """Implements `Lender`. `open_to(node, readonly)` returns a connection that is not open yet."""
 
     def __init__(
         self,
         topology: Callable[[], Topology],
         open_to: Callable[[str, bool], RedisConnection],
-        turns: Turns,
+        limit: ConnectLimit,
     ) -> None:
-        """`open_to`: returns a new connection to a node, for reads in any role or not."""
         self.topology = topology
         self._open_to = open_to
-        self._turns = turns
+        self._limit = limit
         self._idle: dict[tuple[str, bool], list[RedisConnection]] = {}
 
     async def lend(self, node: str, *, readonly: bool) -> RedisConnection:
@@ -37,7 +36,7 @@ class Switchboard:
             if connection.is_open:
                 return connection
         connection = self._open_to(node, readonly)
-        await self._turns.open(node, connection, CONNECT_S)
+        await self._limit.open(node, connection.open, CONNECT_S)
         return connection
 
     def take_back(self, node: str, connection: RedisConnection, *, readonly: bool) -> None:

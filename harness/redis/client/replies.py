@@ -3,24 +3,18 @@
 A server that answers GET with an integer, SET with anything but OK, or a ping with another client's
 text has mixed up replies or made them up. Operations that got such a reply are recorded with an
 error that begins with `wrong reply: `, which the claim `replies` judges. Error replies are not of
-a wrong kind; `outcomes` classifies them.
+a wrong kind; `errors` classifies them.
 """
 
 from __future__ import annotations
 
 import re
-import reprlib
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.client import WrongReply as WrongReply
+
 _DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
-
-
-class WrongReply(Exception):
-    """A reply of another kind or range than its command has."""
-
-    def __init__(self, command: str, reply: Any, expected: str) -> None:
-        super().__init__(f"{command} answered {reprlib.repr(reply)}, expected {expected}")
 
 
 def ok(command: str, reply: Any) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import msgspec
@@ -12,7 +13,8 @@ from harness.errors import UsageError
 from harness.history.operations import Op
 from harness.redis.client import replies
 from harness.redis.client.connection import RedisConnection
-from harness.redis.client.worker import Apply
+
+Apply = Callable[[RedisConnection, Op], Awaitable[Op]]
 
 WAIT_MS: Final = 500
 LEAST_TIMEOUT_S: Final = WAIT_MS / 1000 + 0.2  # of a client, so that the server answers before it
@@ -25,6 +27,10 @@ class WriteConcern(msgspec.Struct, frozen=True, kw_only=True):
 
     replicas: int
     local: int | None = None
+
+    @property
+    def least_timeout_s(self) -> float:
+        return LEAST_TIMEOUT_S
 
     def command(self) -> tuple[str | int, ...]:
         if self.local is None:

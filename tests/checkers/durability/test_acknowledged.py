@@ -8,8 +8,8 @@ from harness.checkers.durability.acknowledged import AcknowledgedOnly
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Verdict
 from harness.models.register import CasRegister
+from harness.redis.bindings.register import RedisRegister
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.register import Register
 from tests.support.claims import one_by_one, record
 from tests.support.judged import judge
 
@@ -46,7 +46,7 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_reads_of_what_was_not_acknowledged_are_left_out(case: str) -> None:
     rows, last, valid, exposed = CASES[case]
-    register = Register(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
+    register = RedisRegister(WorkloadOptions(nodes=("n1", "n2"), concurrency=5))
     claim = AcknowledgedOnly(Linearizable(CasRegister()), register)
     verdict: Verdict = claim.check(one_by_one(*rows, final=[(0, last)]))
     assert (verdict.valid, verdict.evidence["exposed"]) == (valid, exposed), verdict.why

@@ -11,12 +11,13 @@ import redis.exceptions as rx
 from harness.history import Op
 from harness.redis.client import (
     ConnectFailed,
-    DatabaseClient,
     RedisConnection,
     error_code,
     outcome_of,
 )
+from harness.redis.client.worker import RedisWorker
 from harness.topology import Shard, Topology
+from tests.support.workers import redis_worker
 
 
 def response(text: str) -> Exception:
@@ -122,14 +123,11 @@ class FakeRouter:
         return FakeConnection(self, node)
 
 
-def client(router: FakeRouter, apply, **options) -> DatabaseClient:
-    return DatabaseClient(router, "c1", apply, keys_of=lambda op: [f"k{op.value[0]}"],
-                          reads=frozenset({"read"}), forms={},
-                          timeout_s=options.get("timeout_s", 0.1),
-                          stays=options.get("stays", False))  # fmt: skip
+def client(router: FakeRouter, apply, **options) -> RedisWorker:
+    return redis_worker(router, apply, keys_of=lambda op: [f"k{op.value[0]}"], **options)
 
 
-def invoke(c: DatabaseClient, f: str = "write", node: str | None = None) -> Op:
+def invoke(c: RedisWorker, f: str = "write", node: str | None = None) -> Op:
     return asyncio.run(c.invoke(Op(0, 0, "invoke", 0, f, [0, 1], node=node)))
 
 
@@ -165,7 +163,7 @@ def test_a_stubborn_client_stays_with_a_primary_until_it_fails() -> None:
         return op.completed("ok")
 
     router, refusing = FakeRouter(), set()
-    c = client(router, apply, stays=True)
+    c = client(router, apply, sticky=True)
     invoke(c)
     router.primary = "n2"
     assert invoke(c).node == "n1"
@@ -190,7 +188,7 @@ def test_a_stubborn_client_stays_with_the_owner_of_a_slot_until_that_refuses() -
 
     router, refuses = FakeRouter(), False
     router.topology = lambda: owned_by("s1")
-    stays, follows = client(router, apply, stays=True), client(router, apply)
+    stays, follows = client(router, apply, sticky=True), client(router, apply)
     assert [invoke(c).node for c in (stays, follows)] == ["n1", "n1"]
     router.topology = lambda: owned_by("s2")
     assert [invoke(c).node for c in (stays, follows)] == ["n1", "n2"]
@@ -201,7 +199,7 @@ def test_a_stubborn_client_stays_with_the_owner_of_a_slot_until_that_refuses() -
 def test_a_stubborn_client_reads_at_a_second_node_that_claims_to_be_the_primary() -> None:
     router = FakeRouter()
     router.rival = "n2"
-    c = client(router, accept, stays=True)
+    c = client(router, accept, sticky=True)
     assert [invoke(c, f).node for f in ("read", "write", "read")] == ["n2", "n1", "n2"]
     assert invoke(client(router, accept), "read").node == "n1"
 

@@ -6,8 +6,9 @@ import asyncio
 from typing import Any
 
 from harness.history import Op
-from harness.redis.client import ConnectFailed, Credentials, DatabaseClient, RedisConnection
+from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from tests.redis.client.test_clients import FakeRouter, response
+from tests.support.workers import redis_worker
 
 
 class FakeGuide:
@@ -49,8 +50,7 @@ def invoke(
             raise response(error)
         return op.completed("ok")
 
-    client = DatabaseClient(router, "c1", apply, keys_of=lambda op: ["k"],
-                            reads=frozenset({"read"}), forms={}, timeout_s=0.1)  # fmt: skip
+    client = redis_worker(router, apply)
     return asyncio.run(client.invoke(Op(0, 0, "invoke", 0, "write", [0, 1])))
 
 

@@ -19,12 +19,13 @@ from harness.errors import Unreachable, UsageError
 from harness.history import Op
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
-from harness.redis.client import Credentials, DatabaseClient, RedisConnection, connection, parsers
+from harness.redis.client import Credentials, RedisConnection, connection, parsers
 from harness.redis.probes import routes
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.discovery import asker
 from targets.replicated.guides import ClusterGuide
+from tests.support.workers import redis_worker
 
 CODES = [b"MOVED", b"MOVED", b"ASK", b"ASK", b"REDIRECT", b"ERR", b"TRYAGAIN", b"", b"X" * 5000]
 ARGUMENTS = [
@@ -121,10 +122,7 @@ def test_a_cluster_client_completes_the_operation_and_continues() -> None:
 
     async def main() -> None:
         async with serving(reply_to) as address:
-            client = DatabaseClient(
-                OneNodeCluster(address), "c1", apply, keys_of=lambda op: ["k"], reads=frozenset(),
-                forms={}, timeout_s=5.0,
-            )  # fmt: skip
+            client = redis_worker(OneNodeCluster(address), apply, timeout_s=5.0)
             for i, error in enumerate(errors):
                 done = await client.invoke(Op(0, 0, "invoke", 0, "write", i))
                 redirects = error[1:-2].split(b" ")[0] in (b"MOVED", b"ASK", b"TRYAGAIN")

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 
+from harness.client import ConnectFailed
 from harness.history import read_history
-from harness.redis.client import ConnectFailed, RedisConnection
-from harness.redis.client.connect_limit import AT_ONCE, Turns
+from harness.running.worker import MAX_CONNECTING, ConnectLimit
 from tests.conftest import server
 from tests.simulation.worlds import world
 from tests.test_runs import run
@@ -31,32 +30,32 @@ class Connecting:
 
 def test_a_few_connect_at_the_same_time_to_each_node() -> None:
     nodes = {"n1": Connecting(), "n2": Connecting()}
-    turns = Turns()
+    limit = ConnectLimit()
 
     async def scenario() -> None:
-        opened = [turns.open(n, cast(Any, c), 10) for _ in range(100) for n, c in nodes.items()]
+        opened = [limit.open(n, c.open, 10) for _ in range(100) for n, c in nodes.items()]
         await asyncio.gather(*opened)
 
     world().run(scenario())
-    assert [(c.most, c.done) for c in nodes.values()] == [(AT_ONCE, 100)] * 2
+    assert [(c.most, c.done) for c in nodes.values()] == [(MAX_CONNECTING, 100)] * 2
 
 
 def test_who_waits_in_vain_was_not_connected_and_leaves_the_turn_to_others() -> None:
-    turns, free = Turns(), asyncio.Event()
+    limit, free = ConnectLimit(), asyncio.Event()
 
     class Hanging:
         async def open(self) -> None:
             await free.wait()
 
     async def scenario() -> None:
-        hanging = cast(RedisConnection, Hanging())
-        before = [asyncio.create_task(turns.open("n1", hanging, 10)) for _ in range(AT_ONCE)]
+        hanging = Hanging().open
+        before = [asyncio.create_task(limit.open("n1", hanging, 10)) for _ in range(MAX_CONNECTING)]
         await asyncio.sleep(0)
         with pytest.raises(ConnectFailed, match="the harness was still connecting other clients"):
-            await turns.open("n1", hanging, 0.01)
+            await limit.open("n1", hanging, 0.01)
         free.set()
         await asyncio.gather(*before)
-        await turns.open("n1", hanging, 0.01)
+        await limit.open("n1", hanging, 0.01)
 
     world().run(scenario())
 

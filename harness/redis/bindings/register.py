@@ -1,0 +1,99 @@
+"""The Redis binding of `register`. It adds compare-and-set by WATCH, and batches of old keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from harness.checkers.verdict import Checker
+from harness.generators import Generator
+from harness.history.operations import Op
+from harness.redis.bindings import old_keys
+from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
+from harness.workloads.base import WorkloadOptions, log_claims
+from harness.workloads.register import Register
+
+_CAS = """
+local seen = redis.call('GET', KEYS[1])
+if seen == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) end
+return seen
+"""
+
+
+class RedisRegister(Register):
+    """GET, SET, and compare-and-set by a Lua script (`cas`) or by WATCH (`cas-watch`)."""
+
+    other_cas = "cas-watch"
+    minimum: Mapping[str, int] = {**Register.minimum, "cas-watch": 5}
+    forms: Mapping[str, Form] = {"cas": "plain-script", "cas-watch": "exec"}
+    blind: frozenset[str] = frozenset()
+    protected: frozenset[str] = frozenset()
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        super().__init__(options)
+        self._values = options.values
+        self._old = old_keys.OldKeys(options)
+
+    def generator(self) -> Generator:
+        return self._old.among(super().generator())
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    def wrote(self, op: Op) -> bool:
+        return bool(self.effects(op))
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the SET of an operation; a compare-and-set that saw another value has none."""
+        key, value = op.value
+        if key >= old_keys.FIRST:
+            return [] if op.f == "read" else [self._old.last_write(key)]
+        if op.f == "read" or (op.f != "write" and len(value) == 3 and value[2] != value[0]):
+            return []
+        written = value if op.f == "write" else value[1]
+        return [("SET", f"{self.options.prefix}r{key}", str(written))]
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        key, value = op.value
+        if key >= old_keys.FIRST:
+            return [self._old.last_write(key)] if op.f == "read" and value is not None else []
+        seen = value if op.f == "read" else value[2] if op.f != "write" else None
+        return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
+
+    def keys_of(self, op: Op) -> list[str]:
+        key = op.value[0]
+        return self._old.names(key) if key >= old_keys.FIRST else [f"{self.options.prefix}r{key}"]
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        if key >= old_keys.FIRST:
+            return await self._old.apply(connection, op)
+        name, values = f"{self.options.prefix}r{key}", self._values
+        if op.f == "write":
+            replies.ok("SET", await connection.call("SET", name, values.stored(value)))
+            return op.completed("ok")
+        if op.f == "read":
+            reply, role = await with_role(connection, "GET", name)
+            return op.completed("ok", value=[key, values.number("GET", reply)], role=role)
+        if op.f == "cas":
+            reply, role = await with_role(
+                connection, "EVAL", _CAS, 1, name, *map(values.stored, value)
+            )
+            seen = values.number("EVAL", reply)
+            if seen == value[0]:  # it wrote, so the node was a primary then
+                role = None
+            return op.completed("ok", value=[key, [*value, seen]], role=role)
+        return await self._cas_by_watch(connection, op, name)
+
+    async def _cas_by_watch(self, connection: RedisConnection, op: Op, name: str) -> Op:
+        key, (old, new) = op.value
+        replies.ok("WATCH", await connection.call("WATCH", name))
+        reply, role = await with_role(connection, "GET", name)
+        seen = self._values.number("GET", reply)
+        if seen != old:
+            replies.ok("UNWATCH", await connection.call("UNWATCH"))
+            return op.completed("ok", value=[key, [old, new, seen]], role=role)
+        result, _ = await transaction(connection, ("SET", name, self._values.stored(new)))
+        if result is None:
+            return op.completed("fail", error="WATCH abort")
+        replies.ok("SET", result[0])
+        return op.completed("ok", value=[key, [old, new, old]])

@@ -1,0 +1,256 @@
+"""The Redis bindings of `rw-register` and `list-append`.
+
+Besides MULTI and EXEC (`txn`), transactions are sent as Lua scripts (`script`) and with WATCH
+(`watched`), each in several variants. Registers are also read by MGET (`mget`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence, Set
+from typing import Any
+
+import redis.exceptions as rx
+from msgspec.structs import replace
+
+from harness.checkers.datatypes.aborts import AbortedForAReason
+from harness.checkers.durability.loss import LossInSeconds
+from harness.checkers.verdict import Checker
+from harness.generators import Context, Generator, invocation
+from harness.history.operations import Op
+from harness.history.recorded import Recorded
+from harness.redis.bindings import transaction_scripts, transaction_watch
+from harness.redis.bindings.transaction_pipelines import IN_PIPELINE, in_pipeline
+from harness.redis.bindings.transaction_watch import (
+    ABORTED,
+    DISCARDED,
+    REFUSED,
+    give_up,
+    send_watched,
+)
+from harness.redis.bindings.transaction_writes import APART, NEVER, OF_LISTS, OF_REGISTERS, Writes
+from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
+from harness.workloads.base import WorkloadOptions, log_claims
+from harness.workloads.list_append import ListAppend
+from harness.workloads.rw_register import RwRegister
+from harness.workloads.transactions import KEYS, READS_PERCENT, ReadsAndWrites, TransactionWorkload
+
+SCRIPTS_PERCENT = 30  # of the transactions that write
+WATCHED_PERCENT = 15  # likewise
+# How transactions are sent, beside scripts: in some a command fails, and the others take effect.
+WITH_ERROR = "with an error"
+WAYS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
+SLOW_ONE_IN = 6  # transactions that write, whose client pauses before EXEC
+PAUSE_S = 0.05
+BEFORE_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # versions that lack it, and LMOVE
+UNTRIED = "not sent before its commands have succeeded in a transaction"
+
+
+class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
+    """Adds the Redis variants of transactions. `scripts`: the variants of `script`."""
+
+    scripts: Sequence[str | None] = transaction_scripts.WAYS
+
+    def _read(self, ctx: Context) -> Op:
+        if ctx.rng.randrange(2) or self.writes == "append":
+            return super()._read(ctx)
+        return invocation(ctx, "mget", [self.group, _some_reads(ctx, 2)])
+
+    def _write(self, ctx: Context) -> Op:
+        share, pick = ctx.rng.randrange(100), ctx.rng.choice
+        if share < SCRIPTS_PERCENT:
+            f, how = "script", pick(self.scripts)
+        elif share < SCRIPTS_PERCENT + WATCHED_PERCENT:
+            f, how = "watched", pick(transaction_watch.WAYS)
+        else:
+            f, how = "txn", pick(WAYS)
+        steps = _some_reads(ctx, 1) if f == "watched" else []
+        commands = OF_LISTS if self.writes == "append" else OF_REGISTERS
+        # The variants have no reads, because a script that fails does not return them.
+        steps += self._steps(ctx, reads=how is None, offset=lambda: pick(commands) * APART)
+        return invocation(ctx, f, [self.group, steps], how=how)
+
+
+def _some_reads(ctx: Context, least: int) -> list[Any]:
+    return [["r", k, None] for k in ctx.rng.sample(range(KEYS), ctx.rng.randint(least, KEYS))]
+
+
+class RedisTransactions(TransactionWorkload):
+    """The commands that both bindings share."""
+
+    reads = frozenset({"read", "mget"})
+    blind: frozenset[str] = frozenset()
+    protected: frozenset[str] = frozenset()
+    forms: Mapping[str, Form] = {
+        "txn": "exec", "read": "exec", "watched": "exec", "script": "plain-script",
+    }  # fmt: skip
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        super().__init__(options)
+        self._values = options.values
+        self._scripts = transaction_scripts.Scripts()
+        self._writes = Writes(options.values, appends=self.writes == "append")
+        # Where a server may lack a command, or refuse it to its user, a script would stop halfway,
+        # and without MULTI what is to be given up would be written. So there these wait until their
+        # commands have succeeded in a transaction.
+        self._has_all = options.owned and not BEFORE_COPY.match(options.server)
+        self._executed: set[str] = set()
+        self._others: dict[str, None] = {}
+
+    def _on_group(self, group: int) -> Generator:
+        # A function stays on the server, so use functions only on servers that the harness started.
+        owned = self.options.owned
+        ways = transaction_scripts.WAYS_WITH_FUNCTIONS if owned else transaction_scripts.WAYS
+        reads = self.options.reads_or(READS_PERCENT)
+        return RedisReadsAndWrites(group, reads, self.writes, scripts=ways)
+
+    def claims(self) -> dict[str, Checker]:
+        aborts = AbortedForAReason(ABORTED)
+        return {**super().claims(), "aborts": aborts, **log_claims(self, self.options)}
+
+    def other_keys(self) -> Iterable[str]:
+        return self._others
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        group, steps = op.value
+        if op.f == "mget":
+            reply, role = await with_role(connection, "MGET", *self.keys_of(op))
+            values = replies.array("MGET", reply, length=len(steps))
+            read = [["r", k, self._values.number("MGET", v)]
+                    for (_, k, _), v in zip(steps, values, strict=True)]  # fmt: skip
+            return op.completed("ok", value=[group, read], role=role)
+        parts = [self._commands(group, step) for step in steps]
+        commands = [command for part in parts for command in part]
+        self._others |= {part[0][1]: None for part in parts if len(part) > 1}
+        how, role, result = op.how, None, None
+        if op.f == "script":
+            if not self._has(command[0] for command in commands):
+                return op.completed("fail", error=UNTRIED)
+            names = list(dict.fromkeys([*self.keys_of(op), *(command[1] for command in commands)]))
+            result, how = await self._scripts.run(connection, names, commands, how)
+        elif op.f == "watched":
+            reads = sum(what == "r" for what, _, _ in steps)
+            assert how is not None
+            result = await send_watched(connection, commands[:reads], commands[reads:], how)
+            if result is None:
+                return op.completed("fail", error=ABORTED)
+        else:
+            result, role = await self._by_exec(connection, op, commands, len(parts[0]))
+        if result is None:  # a script that failed at its end
+            return op.completed("ok", how=how)
+        done, left = [], iter(result)
+        for (what, k, value), part in zip(steps, parts, strict=True):
+            *_, reply = [next(left) for _ in part]
+            done.append([what, k, self._seen(what, value, part[-1][0], reply)])
+        return op.completed(
+            "ok", value=[group, done], role=role if op.f == "read" else None, how=how
+        )
+
+    async def _by_exec(
+        self, connection: RedisConnection, op: Op, commands: list[tuple[Any, ...]], first: int
+    ) -> tuple[list[Any], str | None]:
+        """Send a transaction; return its replies, and the role of the node. `first`: how many
+        commands are those of its first step."""
+        group, steps = op.value
+        if op.how == IN_PIPELINE:
+            own = f"{self._name(group, steps[0][1])}-{steps[0][2]}"
+            self._others[own] = None
+            keeps = "fenced" in self.options.promises
+            return await in_pipeline(connection, own, commands, keeps=keeps), None
+        slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
+        pause_s, wrong, name = PAUSE_S if slow else 0.0, None, self._name(group, steps[0][1])
+        if op.how == WITH_ERROR:
+            wrong = first
+            commands = [*commands[:first], ("HSET", name, "f", "v"), *commands[first:]]
+        elif op.how is not None and self._has(["MULTI"]):
+            (never,) = self._writes.commands(name, NEVER + steps[-1][2] % APART)
+            await give_up(connection, never, op.how)
+        result, role = await whole_transaction(connection, *commands, pause_s=pause_s, wrong=wrong)
+        self._executed.update(["MULTI"], (command[0] for command in commands))
+        if slow and role == "replica" and await _is_read_only(connection):
+            raise replies.WrongReply(
+                "EXEC", result, "an error, because a read-only replica must not execute writes"
+            )
+        return result, role
+
+    def _has(self, commands: Iterable[str]) -> bool:
+        """Return whether the server is known to execute some commands for this user."""
+        return self._has_all or self._executed.issuperset(commands)
+
+    def _commands(self, group: int, step: Sequence[Any]) -> Sequence[tuple[Any, ...]]:
+        what, k, value = step
+        name = self._name(group, k)
+        if what != "r":
+            return self._writes.commands(name, value)
+        return (("LRANGE", name, 0, -1) if self.writes == "append" else ("GET", name),)
+
+    def _seen(self, what: str, value: Any, command: str, reply: Any) -> Any:
+        """Return the value of a step, from the reply to its last command. Raises `WrongReply`."""
+        if what != "r":
+            self._writes.check(value, command, reply)
+            return value
+        if self.writes == "append":
+            return self._values.numbers(command, reply)
+        return self._values.number(command, reply)
+
+    def wrote(self, op: Op) -> bool:
+        return op.f in ("txn", "script", "watched")
+
+    def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
+        """Return how often transactions succeeded that were sent in one of several ways."""
+        ways = [
+            f"{p.invoke.f} {p.done.how}"
+            for p in recorded.pairs
+            if p.done is not None and p.type == "ok" and p.done.how is not None
+        ]
+        return dict(sorted(Counter(ways).items()))
+
+    def effects(self, op: Op) -> list[tuple[str, ...]]:
+        group, steps = op.value
+        return [self._effect(group, k, v) for what, k, v in steps if what != "r"]
+
+    def shown(self, op: Op) -> list[tuple[str, ...]]:
+        """Return the writes of the values that were read; its own writes are in `effects`."""
+        group, steps = op.value
+        return [
+            self._effect(group, k, each)
+            for what, k, value in steps
+            if what == "r"
+            for each in (value if isinstance(value, list) else (value,))
+            if each is not None
+        ]
+
+    def _effect(self, group: int, k: int, value: int) -> tuple[str, ...]:
+        return self._writes.logged(self._name(group, k), value)
+
+
+class RedisRwRegister(RedisTransactions, RwRegister):
+    """Registers are strings, written by SET, MSET, RENAME or COPY."""
+
+    minimum: Mapping[str, int] = {"read": 5, "mget": 5, "txn": 20, "script": 5}
+
+
+class RedisListAppend(RedisTransactions, ListAppend):
+    """Lists grow by RPUSH or LMOVE. Data loss is measured as well."""
+
+    minimum: Mapping[str, int] = {"read": 5, "txn": 20, "script": 5}
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), "loss": LossInSeconds(self)}
+
+    def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
+        group, steps = op.value
+        kept = [
+            [what, k, [v for v in seen if self._effect(group, k, v) not in effects]]
+            for what, k, seen in steps
+        ]
+        return replace(op, value=[group, kept])
+
+
+async def _is_read_only(connection: RedisConnection) -> bool:
+    """Return whether a replica refuses writes, as it does unless `replica-read-only no` is set."""
+    try:
+        return "slave_read_only:0" not in str(await connection.call("INFO", "replication"))
+    except rx.ResponseError:
+        return False  # nobody may ask

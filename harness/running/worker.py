@@ -1,0 +1,337 @@
+"""A worker routes each operation to a node, invokes that node's client, and classifies the outcome.
+
+Verdicts depend on the difference between `fail` (the operation had no effect) and `info` (it may
+have had one). Connecting and invoking are therefore separate steps: an error before the operation
+is sent is `fail`, and an error afterwards is `info`, unless the operation only reads or the error
+is definite. No operation is retried.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from harness.client import Client, ClientOptions, ConnectFailed, WriteConcern, WrongReply
+from harness.errors import UsageError
+from harness.history.files import LINE_BYTES_MAX, encode
+from harness.history.operations import Op, OpType, wrong_reply
+from harness.inputs import code as users_code
+from harness.points import sometimes
+from harness.topology import Shard, Topology, slot_of
+from harness.workloads.base import Workload
+
+MAX_CONNECTING: Final = 16  # per node
+BACKOFF_S: Final = 0.02  # without it, a dead node would fill the history with failures
+T = TypeVar("T")
+
+
+class ConnectLimit:
+    """Limits the number of concurrent connection attempts per node, for all workers of a run.
+
+    Connecting costs this process milliseconds of CPU time. If a thousand clients connect at once,
+    they all time out and start again, and none succeeds. A longer timeout is no solution: a client
+    that waits for a dead node misses the failover.
+    """
+
+    def __init__(self) -> None:
+        self._semaphores: dict[str, asyncio.Semaphore] = {}
+
+    async def open(self, node: str, connect: Callable[[], Awaitable[None]], wait_s: float) -> None:
+        """Call `connect` when the limit allows it. Raises `ConnectFailed` after `wait_s`."""
+        semaphore = self._semaphores.setdefault(node, asyncio.Semaphore(MAX_CONNECTING))
+        if semaphore.locked():
+            try:
+                async with asyncio.timeout(wait_s):
+                    await semaphore.acquire()
+            except TimeoutError as e:
+                why = f"the harness was still connecting other clients to {node}"
+                raise ConnectFailed(why) from e
+        else:
+            await semaphore.acquire()
+        try:
+            await connect()
+        finally:
+            semaphore.release()
+
+
+@dataclass(frozen=True, kw_only=True)
+class WorkerOptions:
+    """The settings of one worker.
+
+    Attributes:
+        host: The client host, from which the worker connects.
+        timeout_s: The timeout for connecting, and separately for invoking.
+        keys_of: Returns the keys by which an operation is routed.
+        number: The index of the worker, which selects its node in a leaderless database.
+        sticky: Whether the worker ignores failovers and slot migrations until an operation fails.
+            A sticky worker also reads from a stale primary, if one is known.
+        concern: The acknowledgements required for each write.
+        limit: Shared by all workers of the run.
+    """
+
+    host: str
+    timeout_s: float
+    keys_of: Callable[[Op], Sequence[str]]
+    number: int = 0
+    sticky: bool = False
+    concern: WriteConcern | None = None
+    limit: ConnectLimit = field(default_factory=ConnectLimit)
+
+
+class Worker:
+    """Performs one operation at a time, with at most one client per node and value of `readonly`.
+
+    An operation goes to its `node`, if the workload set one, or else to the primary of the shard
+    that owns its keys. While that shard has no primary, the worker uses the last known primary.
+
+    A protocol plug-in registers a subclass in the entry point group `harness.workers`.
+    """
+
+    def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
+        self._database = database
+        self._workload = workload
+        self._options = options
+        self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly
+        self._primaries: dict[str, str] = {}  # the last known primary of each shard
+        self._owners: dict[int, str] = {}  # the last known shard of each slot, if sticky
+
+    async def connect(self) -> None:
+        """Connect ahead of the first operation. Errors are left for the operations to report."""
+        topology = self._database.topology()
+        nodes = [self._leaderless_node(shard) or shard.primary for shard in topology.shards]
+        with contextlib.suppress(ConnectFailed):
+            for node in filter(None, nodes):
+                await self._connected(node, readonly=False)
+
+    async def invoke(self, op: Op, /) -> Op:
+        """Perform an operation and return its completion."""
+        node = None
+        try:
+            node = await self._route(op)
+            client = await self._connected(node, readonly=op.node is not None)
+        except ConnectFailed as e:
+            self._forget_route(op, node)
+            await asyncio.sleep(BACKOFF_S)
+            return not_sent(op, e)
+        return await self._send(op, node, client)
+
+    async def close(self) -> None:
+        for node, _ in list(self._clients):
+            await self._disconnect(node)
+
+    async def _send(self, op: Op, node: str, client: Client) -> Op:
+        self._workload.on_send(op)
+        try:
+            async with asyncio.timeout(self._options.timeout_s):
+                done = await client.invoke(op)
+        except Exception as e:
+            return await self._failed(op, node, client, e)
+        done = self._validated(op, done)
+        done.node = node
+        if len(encode(done)) > LINE_BYTES_MAX - 64:
+            type: OpType = "fail" if op.f in self._workload.reads else "info"
+            return op.completed(type, error="reply too long for a history line", node=node)
+        return done
+
+    # --- connections
+
+    async def _connected(self, node: str, *, readonly: bool) -> Client:
+        """Return an open client for a node. Raises `ConnectFailed`."""
+        client = self._clients.get((node, readonly))
+        if client is None or not self._is_open(client):
+            client = self._new_client(node, readonly)
+            await self._options.limit.open(node, client.open, self._options.timeout_s)
+            self._clients[node, readonly] = client
+        return client
+
+    async def _disconnect(self, node: str) -> None:
+        for readonly in (False, True):
+            client = self._clients.pop((node, readonly), None)
+            if client is not None:
+                await client.close()
+
+    # --- routing
+
+    async def _route(self, op: Op) -> str:
+        """Return the node for an operation. Raises `ConnectFailed`."""
+        topology = self._database.topology()
+        shard = self._shard(topology, op)
+        if shard is None:
+            raise ConnectFailed("no shard has all keys of the operation")
+        if op.node is not None:
+            return _node_in_shard(op.node, shard, topology)
+        stale = self._stale_primary(shard, op)
+        if stale is not None:
+            sometimes("a client read at a second node that claims to be the primary")
+            return stale
+        known = self._primaries.get(shard.name)
+        node = known if self._options.sticky and known is not None else shard.primary or known
+        node = node or self._leaderless_node(shard)
+        if node is None:
+            raise ConnectFailed("no node claims to be the primary")
+        if known is not None and known != node:
+            sometimes("a client went over to a new primary")
+            await self._disconnect(known)
+        self._primaries[shard.name] = node
+        return node
+
+    def _shard(self, topology: Topology, op: Op) -> Shard | None:
+        """Return the shard that owns the keys of an operation, as far as this worker knows."""
+        keys = self._options.keys_of(op)
+        shard = topology.of_keys(keys)
+        if shard is None or not self._options.sticky or len(topology.shards) == 1:
+            return shard
+        known = self._owners.setdefault(slot_of(keys[0]), shard.name)
+        if known != shard.name:
+            sometimes("a client asked a shard whose slot had moved away")
+        return topology.shard_named(known) or shard
+
+    def _stale_primary(self, shard: Shard, op: Op) -> str | None:
+        """Return the second node that claims to be the primary, if the operation goes there."""
+        return shard.rival if self._options.sticky and op.f in self._workload.reads else None
+
+    def _leaderless_node(self, shard: Shard) -> str | None:
+        """Return this worker's node if the database has no leaders. The worker keeps it during
+        faults, so that both sides of a partition receive operations."""
+        if not self._workload.options.leaderless:
+            return None
+        return shard.nodes[self._options.number % len(shard.nodes)]
+
+    def _forget_route(self, op: Op, node: str | None) -> None:
+        """After a failure at `node`, make a sticky worker look up the route again."""
+        topology = self._database.topology()  # even if unused: it may trigger a refresh
+        shard = self._shard(topology, op) if self._options.sticky else None
+        if shard is not None and op.node is None and self._stale_primary(shard, op) is None:
+            self._primaries.pop(shard.name, None)
+        for key in self._options.keys_of(op)[:1] if self._owners else ():
+            self._owners.pop(slot_of(key), None)
+
+    # --- what a protocol plug-in replaces
+
+    @staticmethod
+    def parse_concern(text: str) -> WriteConcern | None:
+        """Return the write concern for a value of --write-concern. Raises `UsageError`."""
+        if text != "none":
+            raise UsageError(f"--write-concern {text}: the target's client does not support it")
+        return None
+
+    def _new_client(self, node: str, readonly: bool) -> Client:
+        """Return a client that is not open yet. Its `open` raises only `ConnectFailed`."""
+        database = self._database
+        options = ClientOptions(
+            node=node,
+            timeout_s=self._options.timeout_s,
+            prefix=self._workload.options.prefix,
+            credentials=database.options.credentials,
+            options=database.options.options,
+            readonly=readonly,
+        )
+        address = database.env.address(node, seen_from=self._options.host)
+        return _Guarded(database.clients[self._workload.name], address, options)
+
+    def _is_open(self, client: Client) -> bool:
+        return True  # a client is discarded after any error
+
+    async def _failed(self, op: Op, node: str, client: Client, error: Exception) -> Op:
+        """Return the completion of an operation whose client raised an exception."""
+        self._forget_route(op, node)
+        definite = op.f in self._workload.reads or client.is_definite(error)
+        await self._disconnect(node)
+        await asyncio.sleep(BACKOFF_S)
+        return op.completed("fail" if definite else "info", error=_describe(error), node=node)
+
+    def _validated(self, op: Op, done: Op) -> Op:
+        """Return a completion as it will be stored. Raises `TypeError` if it is malformed; the
+        interpreter records that as a crash of the client."""
+        who = f"{self._database.clients[self._workload.name].__name__}.invoke()"
+        if not isinstance(done, Op) or done.type not in ("ok", "fail", "info"):
+            raise TypeError(f'{who} must return op.completed("ok", ...), not {done!r:.40}')
+        done = msgspec.structs.replace(done, process=op.process, f=op.f)
+        if done.type != "ok":
+            done.value = op.value
+        try:
+            done = msgspec.json.decode(encode(done), type=Op)  # tuples become lists
+        except (TypeError, ValueError, msgspec.MsgspecError) as e:
+            raise TypeError(f"{who} returned a result that cannot be stored as JSON: {e}") from e
+        if done.type == "ok" and (expected := self._workload.malformed(op, done.value)):
+            raise TypeError(f"{who} completed {op.f} with {done.value!r:.40}; expected {expected}")
+        return done
+
+
+def not_sent(op: Op, error: ConnectFailed) -> Op:
+    """Return the completion of an operation for which no connection could be opened."""
+    text = wrong_reply(str(error)) if error.wrong_reply else f"connect: {error}"
+    return op.completed("fail", error=text)
+
+
+def _node_in_shard(node: str, shard: Shard, topology: Topology) -> str:
+    """Map a node that the workload chose to a node of the shard that owns the keys, which the
+    workload does not know. Raises `ConnectFailed` for a node that has left the cluster."""
+    if len(topology.shards) == 1 or node in shard.nodes:
+        return node
+    everywhere = [each for its in topology.shards for each in its.nodes]
+    if node not in everywhere:
+        raise ConnectFailed(f"{node} belongs to no shard now")
+    return shard.nodes[everywhere.index(node) % len(shard.nodes)]
+
+
+def _describe(error: Exception) -> str:
+    """Return the text to record for an exception. Unless it is a network error, the text includes
+    the line in the user's code, because the cause may be a bug there."""
+    if isinstance(error, TimeoutError):
+        return "timeout"
+    if isinstance(error, WrongReply):
+        return wrong_reply(str(error)[:160])
+    place = None if isinstance(error, OSError | EOFError) else users_code.place(error)
+    return " ".join((place or users_code.said(error)).split())[:160]
+
+
+class _Guarded(Client):
+    """Wraps a user's client, so that none of its errors can end or stall the run."""
+
+    def __init__(self, kind: type[Client], address: Any, options: ClientOptions) -> None:
+        super().__init__(address, options)
+        self._kind = kind
+        self._inner = Client(address, options)  # until `open`, where the constructor may fail
+
+    async def open(self) -> None:
+        try:
+            self._inner = self._kind(self.address, self.options)
+            async with asyncio.timeout(self.options.timeout_s):
+                await _contained(self._inner.open())
+        except Exception as e:
+            await self.close()
+            raise ConnectFailed(_describe(e)) from e
+        except asyncio.CancelledError:
+            await self.close()
+            raise
+
+    async def invoke(self, op: Op, /) -> Op:
+        await asyncio.sleep(0)  # a client that never suspends would starve the nemesis
+        # The history and the generator share the value, and a client may fill it in.
+        return await _contained(self._inner.invoke(copy.deepcopy(op)))
+
+    async def close(self) -> None:
+        with contextlib.suppress(Exception):
+            async with asyncio.timeout(self.options.timeout_s):
+                await _contained(self._inner.close())
+
+    def is_definite(self, error: Exception, /) -> bool:
+        return not isinstance(error, TimeoutError | WrongReply) and self._inner.is_definite(error)
+
+
+async def _contained(call: Awaitable[T]) -> T:
+    """Await a call, and turn `SystemExit` and a stray `CancelledError` into ordinary errors."""
+    try:
+        return await call
+    except (SystemExit, asyncio.CancelledError) as e:
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise
+        raise RuntimeError(f"the client raised {type(e).__name__}") from e
