@@ -526,7 +526,7 @@ class HasBus(Target, Protocol):
     """A cluster whose nodes tell each other, and vote, on links of their own: the cluster bus."""
 
     def bus_links(self) -> set[tuple[str, str]]:
-        """Return the directed pairs of nodes that it joins, as `of_bus` names its ends."""
+        """Return the directed pairs of nodes that it joins, as `link_on` names its ends."""
         ...
 
 

@@ -30,4 +30,8 @@ def adapt(kind: str, plugin: type) -> type:
         from harness.compat.workloads import adapt_workload  # slow to import
 
         return adapt_workload(plugin)
+    if kind == "environment" and hasattr(plugin, "bus_address"):
+        from harness.compat.environments import with_named_ports
+
+        return with_named_ports(plugin)
     return plugin

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from harness.environments import firewall, shaping
 from harness.environments.firewall import Endpoint, Rule
-from harness.environments.nodes import BUS, of_bus
+from harness.environments.nodes import link_on
 from harness.environments.protocol import Grudge
 from harness.environments.proxy_control import ProxyControl
 from harness.environments.shaping import Delay
@@ -27,17 +27,22 @@ Pair = tuple[str, str]
 
 @dataclass(frozen=True, kw_only=True)
 class Placed:
-    """Where a process runs now. `zone`: the namespace or host with its rules. `bus`: its port for
-    the cluster bus, if it has an address of its own."""
+    """Where a process runs now.
+
+    Attributes:
+        zone: The network namespace or host that has its firewall rules.
+        shell: Runs scripts in that zone.
+        end: Identifies its packets.
+        ports: The numbers of its named ports, other than the client port.
+    """
 
     zone: str
     shell: Shell
     end: Endpoint
-    bus: int | None = None
+    ports: Mapping[str, int] = field(default_factory=dict)
 
-    def on_bus(self) -> Endpoint:
-        assert self.bus is not None, "links are told apart by the port"
-        return replace(self.end, listens=(self.bus,))
+    def on_port(self, port: str) -> Endpoint:
+        return replace(self.end, listens=(self.ports[port],))
 
 
 @dataclass
@@ -262,9 +267,12 @@ class CutNetwork:
                     rules.append(
                         Rule(source=other.end, sink=placed.end, counter=counter, ports=ports)
                     )
-                if source + BUS in self._grudge.get(sink + BUS, frozenset()):
-                    counter = self._counter("held_total", of_bus(pair))
-                    rules.append(Rule(source=other.on_bus(), sink=placed.on_bus(), counter=counter))
+                for port in placed.ports:
+                    link = link_on(pair, port)
+                    if link[0] in self._grudge.get(link[1], frozenset()):
+                        counter = self._counter("held_total", link)
+                        ends = other.on_port(port), placed.on_port(port)
+                        rules.append(Rule(source=ends[0], sink=ends[1], counter=counter))
         return rules
 
     async def _update(self) -> None:

@@ -49,7 +49,7 @@ class ExternalEnvironment(RealTime):
     def client_network(self) -> ProxyControl:
         return self.proxy
 
-    def control_address(self, process: str) -> Address:
+    def _listen_address(self, process: str, port: str) -> Address:
         return (self._beside if process in self._beside else self._addresses)[process]
 
     def reach(self, process: str, address: Address) -> None:

@@ -22,23 +22,21 @@ from typing import Any
 from harness.environments import delay_line, tcp
 from harness.environments.cuts import Placed
 from harness.environments.firewall import Endpoint, table_name
-from harness.environments.nodes import node_names
-from harness.environments.preload.machines import Preloading
-from harness.environments.processes import Processes
+from harness.environments.local import LocalProcesses
+from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
+from harness.environments.plugins import executable
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, require
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
-from harness.redis.binaries import find_server
 
-PORT = 6379
 # Networks of the range for tests between network devices (RFC 2544): 198.18.0.0/24 and so on.
 NETWORKS = 256
 
 
-class NetnsEnvironment(OnRealNetwork, Preloading):
+class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     """An environment of processes in namespaces, which it can kill, pause and cut off."""
 
     name = "netns"
@@ -46,31 +44,22 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options, table_name("run"))
-        options.refuse_addresses(self.name)
-        options.refuse_place(self.name)
         if options.first_port is not None:
             raise UsageError(
                 "--port does not apply to --env netns, because each node has its own IP address "
-                "and uses port 6379; remove the option"
+                f"and uses port {CLIENT_PORT_NUMBER}; remove the option"
             )
         if not options.only_listed:
             _require_this_machine()
-        self.nodes = node_names(options.nodes)
-        self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._run_dir = options.run_dir
         self._number: int | None = None  # of the network
         self._lock: int | None = None  # the descriptor that reserves it
         self._addresses: dict[str, str] = {}
-        self._running = Processes(options.run_dir, self.exits, self.now)
-
-    def declare(self, process: str, host: str) -> None:
-        self.processes[process] = host
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
         return None
 
     def program(self, kind: str, given: str | None) -> str:
-        return sys.executable if kind == "python" else str(find_server(kind, given))
+        return sys.executable if kind == "python" else str(executable(kind).find(given))
 
     # --- namespaces
 
@@ -79,8 +68,7 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
 
     async def open(self) -> None:
         await self.open_helpers()
-        data = (self._run_dir / "data").absolute()
-        await self.guard.register("data", ["rm", "-rf", "--", str(data)])
+        await self.delete_data_at_exit()
         number, self._lock = await asyncio.to_thread(_free_network)
         self._number = number
         removal = ["sh", "-c", _removal(number)]
@@ -92,8 +80,8 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
             shell = LocalShell("nsenter", f"--net=/run/netns/{self._namespace(process)}")
             await shell.run("".join(f"echo {v} > {tcp.FOLDER}/{n}\n" for n, v in settings.items()))
             end = Endpoint(addresses=(self._addresses[process],))
-            bus, _ = self.bus_address(process)
-            await self.network.placed(process, Placed(zone=process, shell=shell, end=end, bus=bus))
+            placed = Placed(zone=process, shell=shell, end=end, ports=self._named_ports(process))
+            await self.network.placed(process, placed)
             await self.link(process)
         await self.install_library()
 
@@ -133,56 +121,22 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
 
     # --- processes
 
-    def control_address(self, process: str) -> Address:
-        return self._addresses[process], PORT
-
-    def data_dir(self, process: str) -> str:
-        return self._running.data_dir(process)
-
-    async def wipe(self, process: str) -> None:
-        self._running.wipe(process)
-
-    async def damage(self, process: str, part: float) -> str | None:
-        return self._running.damage(process, part)
+    def _listen_address(self, process: str, port: str) -> Address:
+        return self._addresses[process], port_number(self._port_names, port)
 
     async def start(self, spec: ProcessSpec) -> None:
-        namespace = self._namespace(spec.name)
-        spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
-        await self._running.start(spec, "nsenter", f"--net=/run/netns/{namespace}", "--")
-        pid, marker = self._running.pid(spec.name), self._running.marker(spec.name)
-        await self.proxy.guard(spec.name, pid, guard=True, marker=marker)
-        await self.proxy.refuse(spec.name, refuse=False)
+        await self._spawn(spec, "nsenter", f"--net=/run/netns/{self._namespace(spec.name)}", "--")
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        pid = await self._running.kill(process)
-        await self.proxy.guard(process, pid, guard=False)
+        await self._kill_tree(process)
         for left in await asyncio.to_thread(_pids, self._namespace(process)):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 if await asyncio.to_thread(_name_of, left) != delay_line.PROCESS:
                     os.kill(left, 9)
         await self.proxy.died(process, drop_held=drop_held)
 
-    async def pause(self, process: str) -> None:
-        await self._running.pause(process)
-
-    async def resume(self, process: str) -> None:
-        self._running.resume(process)
-
-    async def state(self, process: str) -> str:
-        return self._running.state(process)
-
-    async def log_tail(self, process: str, lines: int = 2) -> str:
-        return self._running.tail(process, lines)
-
-    async def logs(self) -> dict[str, str | None]:
-        return await self._running.logs()
-
     async def stop(self) -> None:
-        await self._running.stop_all()
-        with contextlib.suppress(EnvironmentFailed):
-            for name in self._running.names():
-                await self.proxy.guard(name, self._running.pid(name), guard=False)
-        await self.close_helpers()  # the guard removes the namespaces
+        await super().stop()  # the guard removes the namespaces
         if self._lock is not None:
             os.close(self._lock)
             self._lock = None
@@ -190,7 +144,7 @@ class NetnsEnvironment(OnRealNetwork, Preloading):
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(
             environment=self.name,
-            addresses={process: f"{host}:{PORT}" for process, host in self._addresses.items()},
+            addresses={p: f"{host}:{CLIENT_PORT_NUMBER}" for p, host in self._addresses.items()},
         )
 
 

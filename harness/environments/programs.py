@@ -13,7 +13,7 @@ from socket import socket
 from typing import Any, Final
 
 from harness.environments.links import Accepted, Link, Pair, Port, numbers_of
-from harness.environments.naming import Names
+from harness.environments.plugins import Rewriter, rewriters
 from harness.environments.ports import LOOPBACK
 from harness.environments.secured import Secured
 from harness.inputs.credentials import Credentials
@@ -38,7 +38,7 @@ class Programs:
         self._traffic = traffic
         self._links = links
         self._port = port
-        self._names = Names()
+        self._rewriters: list[Rewriter] = []
         self.secured: Secured | None = None  # if they reach the servers with TLS
         self._followed: Port | None = None  # at which they reach the primary
         self._primary: Pair | None = None  # the link that leads to it now
@@ -50,10 +50,13 @@ class Programs:
         they are made to name the port."""
         link = self._links[source, sink]
         port = await self._port(sink, partial(self._accept, (source, sink)))
-        if not self._names:
-            self._traffic.rename(self._names.renamed)
+        if not self._rewriters:
+            self._rewriters = rewriters()
+            # Not a bound method: the collector cannot free a cycle through the native object.
+            self._traffic.rename(partial(_rewritten, self._rewriters))
         known = {each: None for host in hosts for each in (host, *await numbers_of(host))}
-        self._names.add(sink, known, link.to[1], (LOOPBACK, port))
+        for rewriter in self._rewriters:
+            rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
         return port
 
     async def do_follow(self, source: str, sink: str) -> int:
@@ -118,3 +121,9 @@ class Programs:
                 f"{MOST_BYTES >> 30} GiB"
             )
         return os.strerror(code) if code else None
+
+
+def _rewritten(rewriters: Sequence[Rewriter], process: str, reply: bytes) -> bytes:
+    for rewriter in rewriters:
+        reply = rewriter.renamed(process, reply)
+    return reply

@@ -16,6 +16,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
+from harness.environments.nodes import CLIENT
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
@@ -213,19 +214,47 @@ class CanStart(Environment, Protocol):
 
 
 @runtime_checkable
+class HasNamedPorts(CanStart, Protocol):
+    """Gives each process several ports, such as `client` and `peer`. A fault on the link between
+    two processes affects all ports."""
+
+    def declare_ports(self, names: Sequence[str]) -> None:
+        """Give every process these ports, in addition to `client`. Call it before `open`."""
+        ...
+
+    def address(self, process: str, *, seen_from: str, port: str = CLIENT) -> Address:
+        """Return the address at which another process or a client host reaches a port."""
+        ...
+
+    def control_address(self, process: str, port: str = CLIENT) -> Address:
+        """Return the address on which a process must listen, and which is free of link faults."""
+        ...
+
+
+@runtime_checkable
 class CanAnnounce(CanStart, Protocol):
-    """Gives each process one address that holds for all others, for servers that tell each other,
-    and their clients, where they are."""
+    """Supports servers that send their own address to their peers, who pass it on. Such an
+    environment can also partition one named port alone, see `nodes.on_port`."""
 
-    def announce(self, *, bus: bool) -> None:
-        """Have all processes get such addresses. `bus`: one for the cluster bus, too. Raises
-        `UsageError` if that is not possible. Call it before `open`."""
+    def announce(self) -> None:
+        """Make `address` return the same address of a process for all processes, including itself.
+        Raises `UsageError` if that is not possible. Call it before `open`."""
         ...
 
-    def bus_address(self, process: str) -> tuple[int, Address]:
-        """Return the port on which a process has to listen for the cluster bus, and the address at
-        which all others reach it there."""
-        ...
+
+def prepare_ports(env: Environment, ports: Sequence[str], *, announce: bool = False) -> None:
+    """Ask an environment for a database's named ports and, with `announce`, for one address for all
+    peers. Servers that already run need neither. Raises `UsageError`."""
+    if named := [port for port in ports if port != CLIENT]:
+        if isinstance(env, HasNamedPorts):
+            env.declare_ports(named)
+        elif isinstance(env, CanStart):
+            raise UsageError(
+                f"--env {env.name} gives each node only one port, but the database also needs: "
+                f"{', '.join(named)}"
+            )
+    if announce and isinstance(env, CanAnnounce):  # the others have one address for each process
+        env.announce()
 
 
 @runtime_checkable
@@ -237,8 +266,13 @@ class Remote(CanStart, Protocol):
     shared_files: bool
 
     def program(self, kind: str, given: str | None) -> str:
-        """Return the path of a server's program there. `kind`: `redis`, `valkey`, or `python`, an
-        interpreter with this package. `given`: the path that the user gave. Raises `UsageError`."""
+        """Return the path of a server's program there. Raises `UsageError`.
+
+        Args:
+            kind: A name in the entry point group `harness.executables`, the name of any other
+                program, or `python` for an interpreter that has this package.
+            given: The path that the user passed.
+        """
         ...
 
     def dials_from(self, process: str) -> tuple[int, int] | None:
@@ -252,7 +286,7 @@ class KnowsVersions(Protocol):
     """Has asked the servers' programs, which are not on this machine, for their versions."""
 
     def version_at(self, process: str) -> str:
-        """Return it as in `Redis 7.0.15`, once it is open; nothing if the program did not tell."""
+        """Return the product and version, once the environment is open; empty if unknown."""
         ...
 
 
@@ -276,11 +310,14 @@ class CanAdopt(CanRevive, Protocol):
 
 
 @runtime_checkable
-class HasSentinels(CanAdopt, Protocol):
-    """Has found the Sentinels that watch its nodes. `sentinels`: their names, by which a target may
-    adopt them; none if there are no Sentinels."""
+class HasMonitors(CanAdopt, Protocol):
+    """Has found auxiliary processes that monitor the nodes and start failovers.
 
-    sentinels: Sequence[str]
+    Attributes:
+        monitors: The names by which a database may adopt these processes; empty if there are none.
+    """
+
+    monitors: Sequence[str]
 
     def known_as(self, process: str) -> Collection[str]:
         """Return the host names and addresses by which others may call a process."""
@@ -522,8 +559,8 @@ class ReachesOthers(ServesApplications, Protocol):
     """Leads applications to servers beside the nodes, too."""
 
     def reach(self, process: str, address: Address) -> None:
-        """Have applications reach a server, such as a Sentinel, that is no process of the run. Call
-        it before `open`."""
+        """Let applications reach a server, such as a failover monitor, that is not a process of the
+        run. Call it before `open`."""
         ...
 
 

@@ -14,8 +14,8 @@ in the native core (`harness/native/traffic.hpp`), where a request costs a fract
 takes for it.
 
 A port belongs to one link, or all processes reach one of them by the same port: who calls is found
-by the owner of the socket. The bus of a cluster has links of its own, between a/bus and b/bus; what
-is done to the links of a and b is done to these, too.
+by the owner of the socket. A named port has its own links, such as (a/peer, b/peer); a fault on
+(a, b) applies to these too.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from socket import socket
 from typing import Any
 
 from harness.environments.callers import caller
 from harness.environments.links import Accepted, Flow, Link, Pair, Port
-from harness.environments.nodes import BUS, of_bus
+from harness.environments.nodes import CLIENT, link_on, on_port
 from harness.environments.process_tree import ProcessTree
 from harness.environments.programs import Programs
 from harness.native._core import Traffic
@@ -50,6 +50,7 @@ class Proxy:
         self.flows: dict[Pair, Flow] = {}
         self.links: dict[Pair, Link] = {}
         self.ports: dict[str, list[Port]] = {}  # by sink
+        self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # processes by the id of their group
         self.trees: dict[int, ProcessTree] = {}  # of the servers among them, by the same id
         self.programs = Programs(self.traffic, self.links, self._port)
@@ -60,7 +61,9 @@ class Proxy:
             self.flows[source, sink] = Flow(self.traffic.flow())
         return self.flows[source, sink]
 
-    def _link(self, source: str, sink: str, to: tuple[str, int]) -> Link:
+    def _link(self, pair: Pair, port_name: str, to: tuple[str, int]) -> Link:
+        self.port_names.setdefault(port_name)
+        source, sink = link_on(pair, port_name)
         flows = self.flow(source, sink), self.flow(sink, source)
         link = self.links[source, sink] = Link(self.traffic, *flows, to)
         return link
@@ -75,22 +78,22 @@ class Proxy:
         handler = getattr(self, f"do_{do}", None) or getattr(self.programs, f"do_{do}")
         return await handler(**args)
 
-    async def do_link(self, source: str, sink: str, host: str, port: int) -> int:
+    async def do_link(
+        self, source: str, sink: str, host: str, port: int, port_name: str = CLIENT
+    ) -> int:
         """Create a link; return the port on which `source` reaches `sink`."""
-        return await self._port(sink, self._link(source, sink, (host, port)).accept)
+        return await self._port(sink, self._link((source, sink), port_name, (host, port)).accept)
 
     async def do_common(
-        self, sources: Sequence[str], sink: str, host: str, port: int, bus: bool, outside: str = ""
+        self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str, outside: str
     ) -> int:
-        """Create links; return the port on which all of the sources reach `sink`. `bus`: they are
-        those of the cluster bus. `outside`: whose link other programs use, which are recorded; "":
-        they are refused."""
+        """Create links; return the port on which all of the sources reach `sink`. `outside`: the
+        source whose link applications use, which are recorded; if empty, they are refused."""
         for source in sources:
-            pair = source, sink
-            self._link(*(of_bus(pair) if bus else pair), (host, port))
-        return await self._port(sink, partial(self._accept_any, sink, bus, outside))
+            self._link((source, sink), port_name, (host, port))
+        return await self._port(sink, partial(self._accept_any, sink, port_name, outside))
 
-    async def _accept_any(self, sink: str, bus: bool, outside: str, sock: socket) -> None:
+    async def _accept_any(self, sink: str, port_name: str, outside: str, sock: socket) -> None:
         """Accept a connection of whoever has opened it, unless it has no link."""
         try:
             ends = sock.getpeername(), sock.getsockname()
@@ -101,8 +104,7 @@ class Proxy:
         while not found and self.starting:  # it would escape partitions, as another program
             await asyncio.sleep(KNOWN_SOON_S)
             found = caller(*ends, self.guarded, self.trees.values())
-        pair = found or outside, sink
-        link = self.links.get(of_bus(pair) if bus else pair)
+        link = self.links.get(link_on((found or outside, sink), port_name))
         if link is None:
             sock.close()
         elif found:
@@ -110,13 +112,13 @@ class Proxy:
         else:
             await link.accept(sock, recorded_as=sink, secured=self.programs.secured)
 
-    def _both(self, pair: Pair) -> Iterator[Pair]:
-        """Yield the pair, and that of the bus between the two, as far as there are flows."""
-        yield from (each for each in (pair, of_bus(pair)) if each in self.flows)
+    def _on_all_ports(self, pair: Pair) -> list[Pair]:
+        """Return the existing flows from one process to another."""
+        return [each for name in self.port_names if (each := link_on(pair, name)) in self.flows]
 
     async def do_cut(self, flows: list[Pair]) -> None:
         """Cut exactly these flows, and heal all others."""
-        wanted = {each for a, b in flows for each in ((a, b), of_bus((a, b)))}
+        wanted = {each for pair in flows for each in self._on_all_ports(pair)}
         for pair, flow in self.flows.items():
             flow.cut = pair in wanted
         self.traffic.cut([flow.number for flow in self.flows.values() if flow.cut])
@@ -131,7 +133,7 @@ class Proxy:
         jitter_s: float = 0,
         bytes_per_s: float = 0,
     ) -> None:
-        for pair in self._both((source, sink)):
+        for pair in self._on_all_ports((source, sink)):
             self.traffic.shape(self.flows[pair].number, delay_s, jitter_s, bytes_per_s)
 
     async def do_lead(self, sink: str, host: str, port: int) -> None:
@@ -146,31 +148,30 @@ class Proxy:
             await (port.close() if refuse else port.open())
 
     async def do_reset(self, source: str, sink: str) -> int:
-        found = (self.links.get(pair) for pair in self._both((source, sink)))
+        found = (self.links.get(pair) for pair in self._on_all_ports((source, sink)))
         return sum(self.traffic.reset_all(link.there.number) for link in found if link is not None)
 
     async def do_silence(self, pairs: list[Pair], silent: bool) -> None:
         for source, sink in pairs:
-            for pair in self._both((source, sink)):
+            for pair in self._on_all_ports((source, sink)):
                 if pair in self.links:
                     self.traffic.silence(self.links[pair].there.number, silent)
 
     async def do_drop(self, source: str) -> None:
         """Drop the held bytes of a process that was killed."""
+        ends = {on_port(source, name) for name in self.port_names}
         for (a, _), flow in self.flows.items():
-            if a in (source, source + BUS):
+            if a in ends:
                 self.traffic.drop(flow.number)
 
     async def do_stats(self) -> list[tuple[str, str, dict[str, int]]]:
-        """Return those of each flow; what two processes exchange includes their bus."""
-        stats = {
-            pair: dict(zip(COUNTERS, self.traffic.stats(flow.number), strict=True))
-            for pair, flow in self.flows.items()
-        }
-        return [
-            (*pair, {name: sum(stats[each][name] for each in self._both(pair)) for name in its})
-            for pair, its in stats.items()
-        ]
+        """Return the counters of each flow; those of two processes include all named ports."""
+        stats = {pair: self.traffic.stats(flow.number) for pair, flow in self.flows.items()}
+        totals = []
+        for pair in stats:
+            columns = zip(*(stats[each] for each in self._on_all_ports(pair)), strict=True)
+            totals.append((*pair, dict(zip(COUNTERS, map(sum, columns), strict=True))))
+        return totals
 
     async def do_starting(self, begins: bool) -> None:
         """A process is being started, or is guarded by now, or has failed to start. Meanwhile a

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from harness.environments.nodes import CLIENT
 from harness.environments.protocol import Grudge, Heard
 from harness.errors import EnvironmentFailed
 from harness.host import Address
@@ -83,21 +84,23 @@ class ProxyControl:
         except (TimeoutError, OSError) as e:
             raise EnvironmentFailed(f"the fault proxy did not respond; see {self._log}") from e
 
-    async def link(self, source: str, sink: str, to: Address) -> int:
+    async def link(self, source: str, sink: str, to: Address, port_name: str = CLIENT) -> int:
         """Open a port of this machine on which `source` reaches `sink`, and return it."""
-        host, port = to
-        return int(await self.ask("link", source=source, sink=sink, host=host, port=port))
+        where = {"host": to[0], "port": to[1], "port_name": port_name}
+        return int(await self.ask("link", source=source, sink=sink, **where))
 
     async def common(
-        self, sources: Sequence[str], sink: str, to: Address, *, bus: bool, outside: str = ""
+        self,
+        sources: Sequence[str],
+        sink: str,
+        to: Address,
+        port_name: str = CLIENT,
+        outside: str = "",
     ) -> int:
         """Open a port of this machine on which all the sources reach `sink`, and return it. They
-        must be guarded. `bus`: for the links of the cluster bus. `outside`: as whom other programs
-        reach it."""
-        opened = await self.ask(
-            "common", sources=sources, sink=sink, host=to[0], port=to[1], bus=bus, outside=outside
-        )
-        return int(opened)
+        must be guarded. `outside`: the source whose link applications use."""
+        where = {"host": to[0], "port": to[1], "port_name": port_name}
+        return int(await self.ask("common", sources=sources, sink=sink, outside=outside, **where))
 
     async def public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
         """Open a port of this machine on which other programs reach `sink` by the link of `source`,

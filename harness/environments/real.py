@@ -5,27 +5,28 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection, Coroutine, Sequence
+from itertools import product
 from pathlib import Path
 from typing import Any
 
-from harness.environments.announced import announced_hosts
 from harness.environments.cuts import CutNetwork
 from harness.environments.guard import Guard, take_over
+from harness.environments.nodes import CLIENT, link_on, undeclared_port
+from harness.environments.plugins import announced_hosts
+from harness.environments.ports import LOOPBACK
 from harness.environments.protocol import (
     PRIMARY,
     CanStart,
     EnvironmentOptions,
     Exit,
-    HasSentinels,
+    HasMonitors,
     Heard,
 )
 from harness.environments.proxy_control import ProxyControl
 from harness.environments.shielded import shielded
 from harness.host import Address
 
-LOOPBACK = "127.0.0.1"
 CLIENT_HOSTS = ("c1", "c2", "c3")
-BUS_OFFSET = 10_000  # from a server's port to that of its cluster bus, unless it is told otherwise
 
 
 class RealTime:
@@ -42,9 +43,11 @@ class RealTime:
         self.proxy = ProxyControl(logs / "proxy.log", options.seed)
         self.guard = Guard(logs / "guard.log", password=options.credentials.password)
         self.helpers_lost: dict[str, None] = {}  # beside these, on other machines
+        self._run_dir = options.run_dir.absolute()
         self._logs = logs
         self._started = time.monotonic_ns()
-        self._links: dict[tuple[str, str], int] = {}
+        self._port_names: tuple[str, ...] = (CLIENT,)
+        self._links: dict[tuple[str, str], int] = {}  # the proxy's port for each link
         self._credentials = options.credentials
         self.admits = False  # other programs
         self.trusted: Path | None = None
@@ -57,12 +60,30 @@ class RealTime:
     def run(self, main: Coroutine[Any, Any, None]) -> None:
         asyncio.run(main)
 
-    def control_address(self, process: str) -> Address:
+    def declare_ports(self, names: Sequence[str]) -> None:
+        self._port_names = tuple(dict.fromkeys((*self._port_names, *names)))
+
+    def control_address(self, process: str, port: str = CLIENT) -> Address:
+        if port not in self._port_names:
+            raise undeclared_port(port)
+        return self._listen_address(process, port)
+
+    def _listen_address(self, process: str, port: str) -> Address:
         raise NotImplementedError
 
-    def address(self, process: str, *, seen_from: str) -> Address:
-        port = self._links.get((seen_from, process))
-        return self.control_address(process) if port is None else (LOOPBACK, port)
+    def _direct_address(self, process: str, port: str) -> Address:
+        # A user's subclass may override `control_address` without the parameter `port`.
+        if port == CLIENT:
+            return self.control_address(process)
+        return self.control_address(process, port)
+
+    def _named_ports(self, process: str) -> dict[str, int]:
+        """Return the numbers of a process' ports, other than the client port."""
+        return {port: self._listen_address(process, port)[1] for port in self._port_names[1:]}
+
+    def address(self, process: str, *, seen_from: str, port: str = CLIENT) -> Address:
+        number = self._links.get(link_on((seen_from, process), port))
+        return self._direct_address(process, port) if number is None else (LOOPBACK, number)
 
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         self.admits, self._record = True, record
@@ -102,14 +123,20 @@ class RealTime:
         if self._record is not None:
             await self.proxy.record(self._record.absolute())
 
+    async def delete_data_at_exit(self) -> None:
+        """Have the guard delete the data directories on this machine, however the run ends."""
+        await self.guard.register("data", ["rm", "-rf", "--", str(self._run_dir / "data")])
+
     async def link(self, process: str, *, sources: Sequence[str] = CLIENT_HOSTS) -> None:
         """Open the ports on which clients, or other sources, reach a process."""
-        for source in sources:
-            to = self.control_address(process)
-            self._links[source, process] = await self.proxy.link(source, process, to)
+        for source, port in product(sources, self._port_names):
+            number = await self.proxy.link(
+                source, process, self._direct_address(process, port), port
+            )
+            self._links[link_on((source, process), port)] = number
         if self.admits and process not in self._public:
             hosts = [self.control_address(process)[0]]
-            if isinstance(self, HasSentinels):
+            if isinstance(self, HasMonitors):
                 hosts += self.known_as(process)
             if not isinstance(self, CanStart):
                 address = self.control_address(process)
@@ -146,12 +173,8 @@ class OnRealNetwork(RealTime):
     def network(self) -> CutNetwork:
         return self._network
 
-    def announce(self, *, bus: bool) -> None:
+    def announce(self) -> None:
         """Nothing to do: nodes have real addresses."""
-
-    def bus_address(self, process: str) -> tuple[int, Address]:
-        host, port = self.address(process, seen_from=process)
-        return port + BUS_OFFSET, (host, port + BUS_OFFSET)
 
     async def lose(self, source: str, sink: str, share: float) -> None:
         await self._network.lose(source, sink, share)

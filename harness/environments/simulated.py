@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import IO, Any
 
-from harness.environments.nodes import node_names
+from harness.environments.nodes import CLIENT, node_names, port_number
 from harness.environments.protocol import (
     DiskCall,
     EnvironmentOptions,
@@ -32,7 +32,7 @@ from harness.simulation.disk import FSYNC_NS
 from harness.simulation.points import WatchedPoints
 from harness.simulation.process import Process
 from harness.simulation.trace import Trace
-from harness.simulation.world import EPOCH_NS, OPERATOR, PORT
+from harness.simulation.world import EPOCH_NS, OPERATOR
 from harness.simulation.world import World as SimulatedWorld
 from harness.spec import World
 
@@ -115,6 +115,7 @@ class SimulatedEnvironment:
             trace=Trace(options.trace),
         )
         self._network = SimulatedLinks(self.world)
+        self._port_names: tuple[str, ...] = (CLIENT,)
         self._run_dir = options.run_dir
         self._processes: dict[str, Process] = {}
         self._logs: dict[str, IO[str]] = {}
@@ -141,11 +142,15 @@ class SimulatedEnvironment:
         finally:
             self._close_logs()  # `main` may have been dropped before it did
 
-    def address(self, process: str, *, seen_from: str) -> Address:
-        return (f"{process}@{seen_from}" if seen_from in self.client_hosts else process), PORT
+    def declare_ports(self, names: Sequence[str]) -> None:
+        self._port_names = tuple(dict.fromkeys((*self._port_names, *names)))
 
-    def control_address(self, process: str) -> Address:
-        return f"{process}@{OPERATOR}", PORT
+    def address(self, process: str, *, seen_from: str, port: str = CLIENT) -> Address:
+        host = f"{process}@{seen_from}" if seen_from in self.client_hosts else process
+        return host, port_number(self._port_names, port)
+
+    def control_address(self, process: str, port: str = CLIENT) -> Address:
+        return f"{process}@{OPERATOR}", port_number(self._port_names, port)
 
     def data_dir(self, process: str) -> str:
         return f"/{process}"

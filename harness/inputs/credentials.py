@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.inputs.addresses import Given, is_socket
@@ -35,13 +35,6 @@ class Credentials:
         if self.tls_cert is not None:
             made.load_cert_chain(self.tls_cert)
         return made
-
-    def of_redis_py(self) -> dict[str, Any]:
-        """Return the same as arguments of a connection of redis-py."""
-        return {
-            "ssl_ca_certs": self.tls_ca, "ssl_certfile": self.tls_cert,
-            "ssl_check_hostname": not self.any_name,
-        }  # fmt: skip
 
     def encoded(self) -> tuple[bytes | None, bytes | None]:
         """Return user and password as servers get them: in UTF-8, or the bytes that an environment

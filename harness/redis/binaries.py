@@ -7,8 +7,10 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
+from harness.environments.plugins import Executable
 from harness.errors import UsageError
 
 VARIABLE = {"redis": "HARNESS_REDIS_SERVER", "valkey": "HARNESS_VALKEY_SERVER"}
@@ -77,3 +79,7 @@ def version_in(printed: str) -> str:
     """Return the product and version in what `--version` prints; nothing if there is none."""
     words = printed.split()
     return next((f"{words[0]} {word[2:]}" for word in words if word.startswith("v=")), "")
+
+
+REDIS = Executable("redis-server", partial(find_server, "redis"), version_in)
+VALKEY = Executable("valkey-server", partial(find_server, "valkey"), version_in)

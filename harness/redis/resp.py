@@ -353,6 +353,45 @@ def read_reply(stream: IO[bytes]) -> bytes:
     return head + b"".join([read_reply(stream) for _ in range(int(head[1:]))])
 
 
+# --- editing replies
+
+LINE_TYPES = b"+-:_#,("
+STRING_TYPES = b"$=!"
+MAP_TYPES = b"%|"
+# A value with its exact wire type: the type byte, and its text, its elements, or None for a null.
+Tree = tuple[int, "bytes | list[Tree] | None"]
+
+
+def parse_tree(data: bytes, at: int) -> tuple[Tree, int]:
+    """Parse the value that begins at a position; return it and the position after it."""
+    end = data.index(b"\r\n", at)
+    kind, head, after = data[at], data[at + 1 : end], end + 2
+    if kind in LINE_TYPES:
+        return (kind, head), after
+    size = int(head)
+    if size < 0:
+        return (kind, None), after
+    if kind in STRING_TYPES:
+        return (kind, data[after : after + size]), after + size + 2
+    parts: list[Tree] = []
+    for _ in range(size * (2 if kind in MAP_TYPES else 1)):
+        part, after = parse_tree(data, after)
+        parts.append(part)
+    return (kind, parts), after
+
+
+def encode_tree(part: Tree) -> bytes:
+    kind, value = part
+    if value is None:
+        return b"%c-1\r\n" % kind
+    if isinstance(value, list):
+        size = len(value) // 2 if kind in MAP_TYPES else len(value)
+        return b"%c%d\r\n" % (kind, size) + b"".join(map(encode_tree, value))
+    if kind in LINE_TYPES:
+        return b"%c%s\r\n" % (kind, value)
+    return b"%c%d\r\n%s\r\n" % (kind, len(value), value)
+
+
 # --- requests
 
 

@@ -18,7 +18,7 @@ from harness.environments.protocol import (
     CanStart,
     Environment,
     EnvironmentOptions,
-    HasSentinels,
+    HasMonitors,
     Preloads,
     ServesApplications,
 )
@@ -78,7 +78,7 @@ def assemble(
         _admit(env, spec, folder)
     if isinstance(env, CanStart):  # its servers are without, whatever an application uses
         asked = replace(asked, credentials=replace(asked.credentials, tls=False))
-    if isinstance(env, HasSentinels) and env.sentinels:
+    if isinstance(env, HasMonitors) and env.monitors:
         asked = asked.watched()
     spec = asked.spec
     target: Target = asked.target(

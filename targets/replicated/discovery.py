@@ -16,7 +16,7 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
-from harness.redis.client import SYNC_PARSER, mismatch
+from harness.redis.client import SYNC_PARSER, mismatch, tls_arguments
 from targets.control import fields
 
 ASK_S = 2.0
@@ -198,7 +198,7 @@ def asker(address: Address, credentials: Credentials) -> Ask:
         kind, where = redis.connection.UnixDomainSocketConnection, {"path": address[0]}
     elif credentials.tls:
         kind = redis.connection.SSLConnection
-        where |= credentials.of_redis_py()
+        where |= tls_arguments(credentials)
     username, password = credentials.encoded()
     connection = kind(
         **where, username=username, password=password, decode_responses=True, protocol=2,

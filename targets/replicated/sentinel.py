@@ -25,7 +25,7 @@ from harness.environments.protocol import (
     CanAnnounce,
     CanRevive,
     Environment,
-    HasSentinels,
+    HasMonitors,
     ProcessSpec,
     ReachesOthers,
 )
@@ -139,7 +139,7 @@ class Sentinel(Vanilla):
                 f"{self.version}"
             )
         self._balancer = None if balancer is None else Balancer(env, balancer)
-        env.announce(bus=False)
+        env.announce()
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
@@ -151,13 +151,13 @@ class Sentinel(Vanilla):
             raise UsageError(
                 "--option applies only to Sentinels and servers that the harness starts"
             )
-        if isinstance(self.env, HasSentinels):
-            if not self.env.sentinels:
+        if isinstance(self.env, HasMonitors):
+            if not self.env.monitors:
                 raise UsageError(
                     f"target {self.name}: no Sentinel is running in these containers; remove "
                     "--target"
                 )
-            self.sentinels = list(self.env.sentinels)
+            self.sentinels = list(self.env.monitors)
             for sentinel in self.sentinels:
                 self.env.adopt(sentinel)
             given: Sequence[Address] = [self.env.control_address(each) for each in self.sentinels]
@@ -324,7 +324,7 @@ class Sentinel(Vanilla):
 
     def _node_at(self, address: Address) -> str | None:
         """Return the node that the Sentinels call by an address, or by a name."""
-        if not isinstance(self.env, HasSentinels):
+        if not isinstance(self.env, HasMonitors):
             return super()._node_at(address)
         host, port = address
         for node in self.env.nodes:

@@ -72,7 +72,7 @@ def test_links_of_processes_that_share_a_port_are_cut_one_by_one(tmp_path: Path,
         proxy = ProxyControl(tmp_path / "log", 1)
         await proxy.open()
         try:
-            ports = [await proxy.common(["a", "b"], "s", to, bus=each) for each in (False, True)]
+            ports = [await proxy.common(["a", "b"], "s", to, each) for each in ("client", "bus")]
             port = ports[bus]
             await proxy.apply({"s": frozenset({"b"})})
             with sender(port, 1000) as a, sender(port, 500, launcher=True) as b:

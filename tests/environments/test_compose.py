@@ -12,11 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.docker import found, image
+from harness.environments.docker import image
 from harness.environments.docker.engine import BESIDE, ends_here
 from harness.environments.files_needed import server_files
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.conftest import require
 from tests.environments.conftest import Ran, harness
@@ -149,10 +150,10 @@ def test_the_harness_runs_beside_an_engine_that_is_out_of_reach(
     binary = find_server("redis")
     made = image.ensure(engine.client(), server_files(binary))
     engine.compose(made, "alone", {"redis": server(binary)})
-    monkeypatch.setattr(found, "START_S", 0)
-    monkeypatch.setattr(found, "PROBE_S", 0.3)
+    monkeypatch.setattr(discovery, "START_S", 0)
+    monkeypatch.setattr(discovery, "PROBE_S", 0.3)
     with pytest.raises(UsageError, match="run the harness there from its Docker image") as refused:
-        found.find(engine.client(), [f"{found.COMPOSE_PROJECT}=alone"], None, Credentials())
+        discovery.find(engine.client(), [f"{discovery.COMPOSE_PROJECT}=alone"], None, Credentials())
     assert str(refused.value).endswith(f"{BESIDE} run …")
     options = ("--compose-project", "alone", "--time-limit", "3", "--nemesis", "partition-client")
     ran = beside(engine, tmp_path, made, *SHORT, *options)

@@ -30,7 +30,9 @@ def test_the_bus_of_a_cluster_is_cut_alone() -> None:
         network, shell = CutNetwork(AsyncMock(), ["c1"], "harness_t"), ForeignQueue()
         for i, node in enumerate(("n1", "n2"), 1):
             end = Endpoint(addresses=(f"10.0.0.{i}",))
-            await network.placed(node, Placed(zone=node, shell=shell, end=end, bus=16379))
+            await network.placed(
+                node, Placed(zone=node, shell=shell, end=end, ports={"bus": 16379})
+            )
         await network.apply({"n2/bus": frozenset({"n1/bus"})})
         drops = [line for line in shell.scripts[-1].splitlines() if line.endswith("drop")]
         assert [line.split("saddr ")[1].split(" counter")[0] for line in drops] == [

@@ -18,10 +18,11 @@ import docker
 import pytest
 import redis.exceptions as rx
 
-from harness.environments.docker import found, image
+from harness.environments.docker import image
 from harness.environments.files_needed import PACKAGES, package_files, server_files
 from harness.environments.ports import LOOPBACK, Ports
 from harness.inputs.credentials import Credentials
+from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.cells import SECRETS, reference
 from tests.environments.conftest import Ran, Refused, harness
@@ -226,11 +227,14 @@ def test_containers_are_told_apart_by_what_answers(tmp_path: Path, redis_server:
             server.until_it_listens(port)
         by = time.clock_gettime(time.CLOCK_REALTIME) + 10
         credentials = Credentials(password="secret")
-        assert found._answering([(LOOPBACK, ports[1])], credentials, by=by) == ("node", ports[1])
-        assert found._kind_of((LOOPBACK, ports[0]), credentials) == "sentinel"
+        assert discovery._answering([(LOOPBACK, ports[1])], credentials, by=by) == (
+            "node",
+            ports[1],
+        )
+        assert discovery._kind_of((LOOPBACK, ports[0]), credentials) == "sentinel"
         with pytest.raises(rx.AuthenticationError):
-            found._kind_of((LOOPBACK, ports[0]), Credentials(password="another"))
-        assert found._kind_of((LOOPBACK, ports[2]), Credentials()) is None
+            discovery._kind_of((LOOPBACK, ports[0]), Credentials(password="another"))
+        assert discovery._kind_of((LOOPBACK, ports[2]), Credentials()) is None
     finally:
         listening.close()
         for server in servers:

@@ -7,10 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from harness.environments.docker import clean, found
-from harness.environments.docker.found import Server
+from harness.environments.docker import clean
+from harness.environments.plugins import Server
 from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
+from harness.redis import discovery
 
 
 def container(name: str, address: str) -> Server:
@@ -32,17 +33,21 @@ SENTINEL = container("sentinel", "10.0.0.9")
     ],
 )
 def test_nodes_are_those_that_sentinels_watch(monkeypatch, capsys, told, watched, left_out):
-    monkeypatch.setattr(found, "_told", lambda sentinel, credentials: iter(told.items()))
-    its = found._watched(NODES, [SENTINEL], Credentials())
+    monkeypatch.setattr(
+        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
+    )
+    its = discovery._watched(NODES, [SENTINEL], Credentials())
     assert [each.container.name for each in its] == watched
     assert f"ignoring container {left_out}" in capsys.readouterr().err
 
 
 def test_sentinels_of_two_primaries_are_refused(monkeypatch):
     told = {"shop": {"db1"}, "cache": {"cache"}}
-    monkeypatch.setattr(found, "_told", lambda sentinel, credentials: iter(told.items()))
+    monkeypatch.setattr(
+        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
+    )
     with pytest.raises(UsageError, match="several primaries \\(shop, cache\\); use --label"):
-        found._watched(NODES, [SENTINEL], Credentials())
+        discovery._watched(NODES, [SENTINEL], Credentials())
 
 
 @pytest.mark.parametrize(("failed", "code"), [([], None), (["container a: gone", "b"], 1)])

@@ -6,7 +6,6 @@ what a fault does, and that is taken back when it is healed, and when the run en
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import sys
@@ -15,35 +14,29 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.environments.cuts import Placed
-from harness.environments.docker import engine
+from harness.environments.docker.base import TABLE, ContainerEnvironment
 from harness.environments.docker.clean import connect_again
+from harness.environments.docker.containers import (
+    COMPOSE_PROJECT,
+    candidate_ports,
+    common_network,
+    labelled,
+    names_of,
+    refuse_removed,
+    service_of,
+)
 from harness.environments.docker.engine import (
     Deaths,
     clean_command,
     connect,
     in_thread,
     require_tools,
-    shell_of,
-    state_of,
-)
-from harness.environments.docker.found import (
-    COMPOSE_PROJECT,
-    candidates,
-    common_network,
-    find,
-    names_of,
-    refuse_removed,
-    service_of,
 )
 from harness.environments.docker.preloaded import machine_of
-from harness.environments.firewall import Endpoint, table_name
-from harness.environments.nodes import node_names
-from harness.environments.preload.machines import Preloading
+from harness.environments.plugins import find_servers
 from harness.environments.preload.orders import Machine
-from harness.environments.processes import count_lines, tail, was_killed
-from harness.environments.protocol import EnvironmentOptions, Exit
-from harness.environments.real import OnRealNetwork
+from harness.environments.processes import count_lines, tail
+from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
@@ -51,19 +44,15 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 
 
-class AttachedContainers(OnRealNetwork, Preloading):
-    """An environment of containers that run already, of which those are nodes that answer as Redis
-    does. `sentinels`: the names as processes of the Sentinels that watch them."""
+class AttachedContainers(ContainerEnvironment):
+    """An environment of containers that are already running. `plugins.Discovery` decides which of
+    them are nodes, and which are failover monitors."""
 
     name = "docker-attached"
     by_address = True  # which no certificate names
 
     def __init__(self, options: EnvironmentOptions) -> None:
-        self._table = table_name("run")
-        super().__init__(options, self._table)
-        options.refuse_addresses("docker")
-        options.refuse_place(self.name)
-        self._client: Any = None
+        super().__init__(options)
         labels = list(options.place.labels)
         if options.place.compose_project is not None:
             labels.append(f"{COMPOSE_PROJECT}={options.place.compose_project}")
@@ -72,22 +61,16 @@ class AttachedContainers(OnRealNetwork, Preloading):
                 "--env docker-attached requires --compose-project or --label to select the "
                 "containers"
             )
-        self.nodes = node_names(options.nodes)
-        self.sentinels: Sequence[str] = ()
+        self.monitors: Sequence[str] = ()
         self._network_name = ""
         self._others: dict[str, Any] = {}
-        self._containers: dict[str, Any] = {}
         self._ports: dict[str, int] = {}
-        self._addresses: dict[str, str] = {}
         self._only_listed = options.only_listed
         if not options.only_listed:
             self._find(labels, options.first_port, options.credentials)
-        self.processes: dict[str, str] = {node: node for node in self.nodes}
         self._logging: dict[str, None] = {}  # processes whose logs the engine can read
-        self._run_dir = options.run_dir.absolute()
         self._since = 0
         self._exited_at: dict[int, float] = {}  # Unix time by index in `exits`, until it is used
-        self._killed: dict[str, None] = {}  # ids
         self._settings: dict[str, dict[str, Any]] = {}  # of the connections to networks, by node
         self._deaths = Deaths(self._client, labels[0], self._died)
 
@@ -95,16 +78,18 @@ class AttachedContainers(OnRealNetwork, Preloading):
         """Find the nodes, and what is beside them. Raises `UsageError`."""
         require_tools()
         self._client = connect()
-        found = find(self._client, labels, port, credentials)
+        found = find_servers(labelled(self._client, labels), port, credentials)
+        for node in found.nodes:
+            refuse_removed(node.container)
         self._network_name = common_network([each.container for each in found.nodes])
         self._others = {service_of(container): container for container in found.others}
         servers = {f"n{i}": each for i, each in enumerate(found.nodes, 1)}
         self.nodes = tuple(servers)
+        self.processes = {node: node for node in self.nodes}
         self._containers = {node: each.container for node, each in servers.items()}
-        sentinels = {f"sentinel{i}": each for i, each in enumerate(found.sentinels, 1)}
-        self.sentinels = tuple(sentinels)
-        self._others |= {name: each.container for name, each in sentinels.items()}
-        self._ports = {name: each.port for name, each in (servers | sentinels).items()}
+        self.monitors = tuple(found.monitors)
+        self._others |= {name: each.container for name, each in found.monitors.items()}
+        self._ports = {name: each.port for name, each in {**servers, **found.monitors}.items()}
         self._addresses = {node: self._where(node)[0] for node in self.nodes}
 
     def adopt(self, process: str) -> None:
@@ -123,7 +108,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
                 f"container {container.name} is not connected to {self._network_name}, the Docker "
                 "network of the database nodes"
             )
-        self._ports.setdefault(process, candidates(container)[0])
+        self._ports.setdefault(process, candidate_ports(container)[0])
         self.processes[process] = process
         self._addresses[process] = self._where(process)[0]
 
@@ -152,7 +137,7 @@ class AttachedContainers(OnRealNetwork, Preloading):
         await self.open_helpers()
         self._since = int(time.clock_gettime(time.CLOCK_REALTIME))
         state = {c.id: c.attrs["NetworkSettings"]["Networks"] for c in self._containers.values()}
-        clean = clean_command("restore", self._table, json.dumps(state))
+        clean = clean_command("restore", TABLE, json.dumps(state))
         await self.guard.register("containers", clean)
         await self.network.examine(LocalShell(*as_root()), sys.executable)
         for node in self.processes if self._preloads else ():
@@ -175,28 +160,18 @@ class AttachedContainers(OnRealNetwork, Preloading):
         addresses = self._where(node)
         self._addresses[node] = addresses[0]
         await self.proxy.lead(node, self.control_address(node))
-        shell = await shell_of(container, addresses[0])
-        placed = Placed(zone=node, shell=shell, end=Endpoint(addresses=addresses))
-        await self.network.placed(node, placed)
+        await self._place_at(node, addresses)
 
     # --- processes
 
-    def control_address(self, process: str) -> Address:
+    def _listen_address(self, process: str, port: str) -> Address:
         return self._addresses[process], self._ports[process]
 
     def _died(self, container: str, code: int) -> None:
         for node, each in self._containers.items():
             if each.id == container:
-                expected = container in self._killed and was_killed(code)
                 self._exited_at[len(self.exits)] = time.clock_gettime(time.CLOCK_REALTIME)
-                self.exits.append(Exit(process=node, code=code, time=self.now(), expected=expected))
-
-    async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        container = self._containers[process]
-        self._killed[container.id] = None
-        await self.network.leaving(process)
-        await engine.kill(container)
-        await self.proxy.died(process, drop_held=drop_held)
+                self._record_exit(node, container, code)
 
     async def revive(self, process: str) -> None:
         container = self._containers[process]
@@ -204,12 +179,6 @@ class AttachedContainers(OnRealNetwork, Preloading):
         self._killed.pop(container.id, None)
         await self._place(process)
         await self.proxy.refuse(process, refuse=False)
-
-    async def pause(self, process: str) -> None:
-        await in_thread(self._containers[process].pause)
-
-    async def resume(self, process: str) -> None:
-        await engine.resume(self._containers[process])
 
     async def disconnect(self, process: str) -> None:
         """Disconnect a container from all its networks."""
@@ -235,9 +204,6 @@ class AttachedContainers(OnRealNetwork, Preloading):
         container = self._containers[process]
         await in_thread(container.reload)
         return bool(container.attrs["NetworkSettings"]["Networks"])
-
-    async def state(self, process: str) -> str:
-        return await state_of(self._containers[process])
 
     # --- logs, the end
 
@@ -267,13 +233,6 @@ class AttachedContainers(OnRealNetwork, Preloading):
                 lines = count_lines(await self._logged(process, until))
                 self.exits[i] = replace(self.exits[i], log_lines=lines)
         return found
-
-    async def stop(self) -> None:
-        with contextlib.suppress(EnvironmentFailed):
-            await self.logs()
-        await self.close_helpers()  # the guard restores the containers
-        await asyncio.to_thread(self._deaths.close)
-        self._client.close()
 
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(

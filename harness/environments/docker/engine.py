@@ -121,19 +121,6 @@ async def state_of(container: Any) -> str:
     return {"running": "running", "paused": "paused"}.get(status, "dead")
 
 
-async def kill(container: Any) -> None:
-    """SIGKILL a container, and wait for its end."""
-    with contextlib.suppress(EnvironmentFailed):  # it has ended by itself
-        await in_thread(container.kill)
-    await in_thread(container.wait, timeout=10)
-
-
-async def resume(container: Any) -> None:
-    """Undo a pause, if there is one."""
-    if await state_of(container) == "paused":
-        await in_thread(container.unpause)
-
-
 class ContainerShell:
     """Runs scripts in the network namespace of a container, whichever it has now: a container that
     was started again has a new one."""

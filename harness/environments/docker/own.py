@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import ipaddress
 import os
 import secrets
+import shutil
 import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from harness.environments import tcp
-from harness.environments.cuts import Placed
-from harness.environments.docker import engine, image
+from harness.environments.docker import image
+from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.engine import (
     OWNER,
     PROCESS,
@@ -25,36 +24,29 @@ from harness.environments.docker.engine import (
     in_thread,
     owner,
     require_tools,
-    shell_of,
     state_of,
 )
 from harness.environments.files_needed import PACKAGES, package_files, server_files
-from harness.environments.firewall import Endpoint, table_name
-from harness.environments.nodes import node_names
-from harness.environments.preload.machines import Preloading
-from harness.environments.processes import count_lines, tail, was_killed, write_files
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
-from harness.environments.real import OnRealNetwork
+from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
+from harness.environments.plugins import executable
+from harness.environments.processes import count_lines, tail, write_files
+from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.shell import LocalShell, as_root
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
-from harness.redis.binaries import find_server
 
-PORT = 6379
 TRIES = 5  # to get a network, which another run may take first
 
 
-class DockerEnvironment(OnRealNetwork, Preloading):
+class DockerEnvironment(ContainerEnvironment):
     """An environment of containers, which it can kill, pause and cut off."""
 
     name = "docker"
     shared_files = True
 
     def __init__(self, options: EnvironmentOptions) -> None:
-        super().__init__(options, table_name("run"))
-        options.refuse_addresses(self.name)
-        options.refuse_place(self.name)
+        super().__init__(options)
         if options.first_port is not None:
             raise UsageError(
                 "--port does not apply to --env docker, because each container has its own IP "
@@ -62,18 +54,12 @@ class DockerEnvironment(OnRealNetwork, Preloading):
             )
         if not options.only_listed:
             require_tools()
-        self.nodes = node_names(options.nodes)
-        self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._client: Any = None if options.only_listed else connect()
+            self._client = connect()
         self._tag = secrets.token_hex(5)
         self._given_image = options.place.image
         self._server: Path | None = None  # the server to make an image of; None: of this package
         self._image = ""
-        self._run_dir = options.run_dir.absolute()
-        self._addresses: dict[str, str] = {}
-        self._containers: dict[str, Any] = {}
         self._names: dict[str, str] = {}  # process by id of container
-        self._killed: dict[str, None] = {}  # ids
         self._earlier: dict[str, str] = {}  # what earlier containers of a process logged
         self._exit_index: dict[str, int] = {}  # in `exits`, by id
         self._log_lines: dict[str, int] = {}  # at the last read of each container's log, by id
@@ -88,16 +74,15 @@ class DockerEnvironment(OnRealNetwork, Preloading):
 
     def program(self, kind: str, given: str | None) -> str:
         if self._given_image is not None:
-            return given or ("python3" if kind == "python" else f"{kind}-server")
+            return given or ("python3" if kind == "python" else executable(kind).name)
         if kind == "python":
             return str(Path(sys.executable).resolve())
-        self._server = find_server(kind, given)
+        self._server = executable(kind).find(given)
         return str(self._server)
 
     async def open(self) -> None:
         await self.open_helpers()
-        data = self._run_dir / "data"
-        await self.guard.register("data", ["rm", "-rf", "--", str(data)])
+        await self.delete_data_at_exit()
         await self.guard.register("containers", clean_command("remove", self._tag))
         self._image = await in_thread(self._ensure_image)
         subnet = await in_thread(self._make_network)
@@ -142,8 +127,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
 
     # --- processes
 
-    def control_address(self, process: str) -> Address:
-        return self._addresses[process], PORT
+    def _listen_address(self, process: str, port: str) -> Address:
+        return self._addresses[process], port_number(self._port_names, port)
 
     def data_dir(self, process: str) -> str:
         path = self._run_dir / "data" / process
@@ -151,8 +136,6 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         return str(path)
 
     async def wipe(self, process: str) -> None:
-        import shutil
-
         shutil.rmtree(self._run_dir / "data" / process, ignore_errors=True)
 
     async def start(self, spec: ProcessSpec) -> None:
@@ -177,12 +160,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
                 f"the Docker image cannot run {spec.argv[0]}: {e}; pass --image with an image that "
                 "contains this program"
             ) from e
-        address = self._addresses[spec.name]
         if await state_of(container) == "running":
-            shell = await shell_of(container, address)
-            end, (bus, _) = Endpoint(addresses=(address,)), self.bus_address(spec.name)
-            placed = Placed(zone=spec.name, shell=shell, end=end, bus=bus)
-            await self.network.placed(spec.name, placed)
+            await self._place_at(spec.name, (self._addresses[spec.name],))
         await self.proxy.refuse(spec.name, refuse=False)
 
     def _create(self, spec: ProcessSpec) -> Any:
@@ -213,22 +192,8 @@ class DockerEnvironment(OnRealNetwork, Preloading):
     def _died(self, container: str, code: int) -> None:
         process = self._names.get(container)
         if process is not None:
-            expected = container in self._killed and was_killed(code)
             self._exit_index[container] = len(self.exits)
-            self.exits.append(Exit(process=process, code=code, time=self.now(), expected=expected))
-
-    async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        container = self._containers[process]
-        self._killed[container.id] = None
-        await self.network.leaving(process)
-        await engine.kill(container)
-        await self.proxy.died(process, drop_held=drop_held)
-
-    async def pause(self, process: str) -> None:
-        await in_thread(self._containers[process].pause)
-
-    async def resume(self, process: str) -> None:
-        await engine.resume(self._containers[process])
+            self._record_exit(process, container, code)
 
     async def disconnect(self, process: str) -> None:
         await in_thread(self._docker_network.disconnect, self._containers[process])
@@ -244,10 +209,6 @@ class DockerEnvironment(OnRealNetwork, Preloading):
         container = self._containers[process]
         await in_thread(container.reload)
         return self._docker_network.name in container.attrs["NetworkSettings"]["Networks"]
-
-    async def state(self, process: str) -> str:
-        container = self._containers.get(process)
-        return "dead" if container is None else await state_of(container)
 
     # --- logs, the end
 
@@ -277,16 +238,12 @@ class DockerEnvironment(OnRealNetwork, Preloading):
 
     async def stop(self) -> None:
         self._killed |= dict.fromkeys(c.id for c in self._containers.values())
-        with contextlib.suppress(EnvironmentFailed):
-            await self.logs()
-        await self.close_helpers()  # the guard removes containers and network
-        await asyncio.to_thread(self._deaths.close)
-        self._client.close()
+        await super().stop()
 
     def describe(self) -> EnvironmentInfo:
         return EnvironmentInfo(
             environment=self.name,
-            addresses={process: f"{host}:{PORT}" for process, host in self._addresses.items()},
+            addresses={p: f"{host}:{CLIENT_PORT_NUMBER}" for p, host in self._addresses.items()},
         )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from harness.environments import shaping
+from harness.environments.plugins import executables
 from harness.environments.ssh import scripts
 from harness.environments.ssh.configured import parse_hosts
 from harness.environments.ssh.connection import HostConnection
@@ -14,21 +15,20 @@ HOW = "run `harness doctor --hosts …` to check SSH hosts"
 _LOOK = (
     f"{scripts.PATHS}"
     "command -v nft >/dev/null && nft list tables >/dev/null 2>&1 && echo nft\n"
-    "command -v redis-server >/dev/null && echo redis-server\n"
-    "command -v valkey-server >/dev/null && echo valkey-server\n"
     f"command -v python{VERSION} >/dev/null && echo python\n"
-    "true\n"
 )
 
 
 async def look_at(place: Place) -> list[tuple[str, bool, str]]:
     """Return for each host whether links can be cut there, and what it has or lacks, in words."""
+    servers = [each.name for each in executables().values()]
+    script = _LOOK + "".join(f"command -v {name} >/dev/null && echo {name}\n" for name in servers)
     found = []
     for login in parse_hosts(place.hosts or ""):
         host = HostConnection(login, place)
         try:
             await host.open()
-            has = (await host.root.run(_LOOK)).split()
+            has = (await host.root.run(script + "true\n")).split()
             netem = not (await host.root.run(f"{scripts.PATHS}{shaping.PROBE}")).strip()
         except HarnessError as e:
             found.append((f"host {login.name}", False, str(e)))
@@ -41,10 +41,8 @@ async def look_at(place: Place) -> list[tuple[str, bool, str]]:
                 "cannot inject network partitions (install nftables, and log in as root or allow "
                 "sudo)"
             )
-        if not {"redis-server", "valkey-server"} & set(has):
-            lacks.append(
-                "redis-server and valkey-server are not installed (pass --upload or --binary)"
-            )
+        if not set(servers) & set(has):
+            lacks.append(f"{' and '.join(servers)} are not installed (pass --upload or --binary)")
         if "python" not in has:
             lacks.append(f"python{VERSION} is not installed (the memorydb target needs it)")
         lacks.append(

@@ -13,7 +13,7 @@ import contextlib
 import ipaddress
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
 from harness.environments.cuts import CutNetwork, Placed
@@ -115,9 +115,9 @@ class Hosts:
         """Return a shell of the user that makes nothing once the watchdog has taken all back."""
         return _UnlessUndone(self.by_node[node].user, self.unless_undone)
 
-    async def place(self, process: str, node: str, end: Endpoint) -> None:
-        """Make a process known to the links."""
-        placed = Placed(zone=node, shell=self._shells[node], end=end)
+    async def place(self, process: str, node: str, end: Endpoint, ports: Mapping[str, int]) -> None:
+        """Make a process known to the links. `ports`: its named ports, see `Placed`."""
+        placed = Placed(zone=node, shell=self._shells[node], end=end, ports=ports)
         await self.network.placed(process, placed)
 
     async def close(self) -> None:

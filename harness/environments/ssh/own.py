@@ -7,12 +7,14 @@ import contextlib
 import secrets
 import shlex
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from harness.environments.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
+from harness.environments.plugins import executable
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import tail, was_killed
 from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
@@ -24,9 +26,8 @@ from harness.environments.ssh.hosts import Hosts, together
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
-from harness.redis.binaries import find_server, version_in
 
-FIRST, EACH = 17_000, 100  # the ports of a process: one to listen on, the others to dial from
+FIRST, EACH = 17_000, 100  # the ports of a process: the first to listen on, the others to dial from
 LAST = 32_000  # below those from which the kernel dials
 POLL_S = 1.0
 
@@ -47,11 +48,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self.nodes = tuple(self._hosts.by_node)
         assert self.nodes == node_names(len(self.nodes))
         self.processes: dict[str, str] = {node: node for node in self.nodes}
-        self._run_dir = options.run_dir
         self._first_port = options.first_port
         self._upload = options.place.upload
         self._server: Path | None = None  # to upload
         self._program: str | None = None  # of the server, on the hosts
+        self._version_in: Callable[[str], str] | None = None
         self._versions: dict[str, str] = {}  # of that program, by node
         self._package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
@@ -66,20 +67,16 @@ class SshEnvironment(OnRealNetwork, Preloading):
     def declare(self, process: str, host: str) -> None:
         self.processes[process] = host if host in self.nodes else self.nodes[0]
 
-    def announce(self, *, bus: bool) -> None:
-        if bus:
-            raise UsageError(
-                "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
-            )
-
     def program(self, kind: str, given: str | None) -> str:
         folder = self._hosts.folder
         if kind == "python":
             self._package = True
             return f"{folder}/venv/bin/python"
+        server = executable(kind)
+        self._version_in = server.version_in
         if self._upload:
-            self._server = find_server(kind, given)
-        self._program = f"{folder}/server" if self._upload else given or f"{kind}-server"
+            self._server = server.find(given)
+        self._program = f"{folder}/server" if self._upload else given or server.name
         return self._program
 
     def version_at(self, process: str) -> str:
@@ -90,7 +87,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         its packets are told from those of others on its host."""
         self._dials[process] = None
         port = self._ports[process]
-        return port + 1, port + EACH - 1
+        return port + len(self._port_names), port + EACH - 1
 
     # --- hosts
 
@@ -121,9 +118,10 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await together(partial(install, host, self._hosts.folder) for host in hosts)
 
     async def _ask_version(self, node: str) -> None:
-        if self._program is not None:  # if it is missing, its start says so
+        if self._program is not None and self._version_in is not None:
+            # A missing program is reported when it is started.
             script = f"{shlex.quote(self._program)} --version 2>/dev/null || true"
-            self._versions[node] = version_in(await self._hosts.by_node[node].user.run(script))
+            self._versions[node] = self._version_in(await self._run(node, script))
 
     async def _take_ports(self, node: str) -> None:
         """Choose ports on a host, where nothing listens on any of them."""
@@ -154,11 +152,14 @@ class SshEnvironment(OnRealNetwork, Preloading):
     async def _place(self, process: str) -> None:
         node, port = self.processes[process], self._ports[process]
         dials = (port, port + EACH - 1) if process in self._dials else None
-        end = Endpoint(addresses=(self._hosts.by_node[node].address,), listens=(port,), dials=dials)
-        await self._hosts.place(process, node, end)
+        named = self._named_ports(process)
+        address = self._hosts.by_node[node].address
+        end = Endpoint(addresses=(address,), listens=(port, *named.values()), dials=dials)
+        await self._hosts.place(process, node, end, named)
 
-    def control_address(self, process: str) -> Address:
-        return self._hosts.by_node[self.processes[process]].address, self._ports[process]
+    def _listen_address(self, process: str, port: str) -> Address:
+        number = self._ports[process] + self._port_names.index(port)
+        return self._hosts.by_node[self.processes[process]].address, number
 
     def data_dir(self, process: str) -> str:
         return f"{self._hosts.folder}/data/{process}"

@@ -13,8 +13,7 @@ from harness.environments.ssh.hosts import Hosts, together
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
-
-PORT = 6379
+from harness.inputs.addresses import PORT
 
 
 class SshServiceEnvironment(OnRealNetwork):
@@ -51,7 +50,7 @@ class SshServiceEnvironment(OnRealNetwork):
             listens = (await self._run(node, supervisors.PORTS)).split()
             ports = {self._port, *(int(port.rpartition(":")[2], 16) for port in listens)}
             end = Endpoint(addresses=self._hosts.addresses[node], listens=tuple(sorted(ports)))
-            await self._hosts.place(node, node, end)
+            await self._hosts.place(node, node, end, {})
             await self.link(node)
 
     async def _find(self, node: str, mark: str) -> None:
@@ -71,7 +70,7 @@ class SshServiceEnvironment(OnRealNetwork):
         known = {"dead": "dead", "Z": "dead", "X": "dead", "T": "paused", "t": "paused"}
         return known.get(state, "running"), pid[0] if pid else ""
 
-    def control_address(self, process: str) -> Address:
+    def _listen_address(self, process: str, port: str) -> Address:
         return self._hosts.by_node[process].address, self._port
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:

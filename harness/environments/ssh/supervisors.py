@@ -85,7 +85,7 @@ done
 echo "the service keeps exiting after it is started: $said" >&2
 exit 1
 """
-# The ports on which the server listens, in hexadecimal: also that of the bus of Redis Cluster.
+# The ports on which the server listens, in hexadecimal, including those for its peers.
 PORTS = """
 service_alive || exit 0
 sockets=$(ls -l /proc/$pid/fd | sed -n 's/.*socket:.\\([0-9]*\\).*/\\1/p' | tr '\\n' ' ')

@@ -18,7 +18,7 @@ from harness.redis.client.connection import (
 from harness.redis.client.discovery import Guide, Guiding
 from harness.redis.client.errors import DEFINITE_CODES, Form, error_code, outcome_of
 from harness.redis.client.parsers import SYNC_PARSER
-from harness.redis.client.tls import mismatch
+from harness.redis.client.tls import mismatch, tls_arguments
 from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
 
 __all__ = [
@@ -41,6 +41,7 @@ __all__ = [
     "outcome_of",
     "parse_concern",
     "replies",
+    "tls_arguments",
     "transaction",
     "whole_transaction",
     "with_role",

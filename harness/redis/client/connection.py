@@ -29,6 +29,7 @@ from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
 from harness.redis.client.parsers import ASYNC_PARSER
+from harness.redis.client.tls import tls_arguments
 from harness.topology import Topology
 
 _pack: Callable[[tuple[Any, ...]], bytes] | None = None
@@ -105,7 +106,7 @@ class RedisConnection:
             kind, where = UnixDomainSocketConnection, {"path": address[0]}
         elif credentials.tls:
             kind = partial(_Certified, certified_as or address[0])
-            where |= credentials.of_redis_py()
+            where |= tls_arguments(credentials)
         username, password = credentials.encoded()
         self._connection: Any = kind(
             **where,

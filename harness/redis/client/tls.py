@@ -9,12 +9,22 @@ from __future__ import annotations
 import contextlib
 import socket
 import ssl
+from typing import Any
 
 from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.inputs.credentials import Credentials
 
 ASK_S = 1.0
+
+
+def tls_arguments(credentials: Credentials) -> dict[str, Any]:
+    """Return the TLS settings as arguments of a redis-py connection."""
+    return {
+        "ssl_ca_certs": credentials.tls_ca,
+        "ssl_certfile": credentials.tls_cert,
+        "ssl_check_hostname": not credentials.any_name,
+    }
 
 
 def mismatch(address: Address, used: Credentials) -> str | None:

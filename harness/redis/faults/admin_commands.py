@@ -36,6 +36,7 @@ from harness.nemesis.protocol import (
 from harness.nemesis.restart import Done
 from harness.nemesis.system import System
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
+from harness.redis.client.tls import tls_arguments
 from harness.topology import Shard
 
 ASKED = (TakesCommands, "does not accept administrative commands from the harness")
@@ -329,7 +330,7 @@ class Configured:
         host, port = env.control_address(self._node)
         what = {
             "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
-            **credentials.of_redis_py(), "setting": self._setting, "value": self._before,
+            **tls_arguments(credentials), "setting": self._setting, "value": self._before,
         }  # fmt: skip
         argv = python_command("harness.redis.faults.restore_config", json.dumps(what))
         await env.guard.register(self.key, argv)

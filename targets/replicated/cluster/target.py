@@ -19,8 +19,8 @@ from typing import Any
 from msgspec import structs
 
 from harness.db import NodeRole, SlotsRepaired, TargetOptions
-from harness.environments.nodes import of_bus
-from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment
+from harness.environments.nodes import link_on
+from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment, HasNamedPorts
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
 from harness.inputs.addresses import shown
@@ -43,6 +43,7 @@ OWN: Mapping[str, str] = {
     "moves": "slot migration method: classic (SETSLOT and MIGRATE), atomic (Valkey 9.0, Redis "
     "8.4), or abandoned (a classic migration that stops halfway) [classic]",
 }
+BUS = "bus"  # the named port of the cluster bus
 TIMEOUT = "cluster-node-timeout"
 SHORT_TIMEOUTS = {
     TIMEOUT: "1500",
@@ -99,10 +100,15 @@ class Cluster(Vanilla):
         self._watching: asyncio.Task[None] | None = None
         if not starts:
             return
-        if not isinstance(env, CanAnnounce):
+        if not (isinstance(env, CanAnnounce) and isinstance(env, HasNamedPorts)):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start a cluster")
-        env.announce(bus=True)
-        self._announcing = env
+        if env.name == "ssh":
+            raise UsageError(
+                "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
+            )
+        env.declare_ports([BUS])
+        env.announce()
+        self._ports: HasNamedPorts = env
         if self.version.startswith(("Redis 5", "Redis 6")):
             raise UsageError(
                 f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
@@ -149,9 +155,9 @@ class Cluster(Vanilla):
     # --- starting and restarting
 
     def _settings(self, node: str) -> dict[str, list[str]]:
-        (host, port), (bus, (_, announced_bus)) = (
-            self._announced(node), self._announcing.bus_address(node)
-        )  # fmt: skip
+        host, port = self._announced(node)
+        _, bus = self._ports.control_address(node, BUS)
+        _, announced_bus = self._ports.address(node, seen_from=node, port=BUS)
         settings = {
             **{name: [value] for name, value in SHORT_TIMEOUTS.items()},
             **super()._settings(node),
@@ -224,7 +230,7 @@ class Cluster(Vanilla):
         await self._members.move_replica(node, shard)
 
     def _gossip_address(self, node: str) -> tuple[str, int, int]:
-        _, (host, bus) = self._announcing.bus_address(node)
+        host, bus = self._ports.address(node, seen_from=node, port=BUS)
         return host, self._announced(node)[1], bus
 
     # --- recovery
@@ -317,7 +323,7 @@ class Cluster(Vanilla):
         return super().links(topology) | {(a, b) for a in nodes for b in nodes if a != b}
 
     def bus_links(self) -> set[tuple[str, str]]:
-        return {of_bus((a, b)) for a in self.env.nodes for b in self.env.nodes if a != b}
+        return {link_on((a, b), BUS) for a in self.env.nodes for b in self.env.nodes if a != b}
 
     # --- failovers and moves of slots
 

@@ -13,14 +13,14 @@ import pytest
 import redis.exceptions as rx
 from redis._parsers import _AsyncRESP2Parser
 
-from harness.environments.docker import found as docker
-from harness.environments.naming import Names
 from harness.errors import Unreachable, UsageError
 from harness.history import Op
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
+from harness.redis import discovery as docker
 from harness.redis.client import Credentials, RedisConnection, connection, parsers
 from harness.redis.probes import routes
+from harness.redis.redirections import Names
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.discovery import asker

@@ -7,7 +7,6 @@ from typing import Final
 
 import redis.exceptions as rx
 
-from harness.environments.naming import REDIRECTIONS
 from harness.environments.protocol import CanStart, ServesApplications
 from harness.history.application_events import OthersSeen
 from harness.history.events import Doubt
@@ -17,6 +16,7 @@ from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.probes.bypass import Others
 from harness.redis.probes.existing_keys import Existing, add_existing
+from harness.redis.redirections import REDIRECTIONS
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 

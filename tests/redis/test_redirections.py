@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from harness import pipeline
-from harness.environments.naming import Names
 from harness.environments.protocol import ServesApplications
 from harness.redis.application.recording import frames
+from harness.redis.redirections import Names
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import server

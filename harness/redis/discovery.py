@@ -1,66 +1,57 @@
-"""Which of the containers that somebody has running are nodes, which are Sentinels, and how to
-reach them.
+"""Identifies Redis, Valkey and Sentinel servers that are already running, for environments.
 
-Containers are asked, as names and images tell nothing: whoever answers INFO is a server of Redis or
-Valkey, and says whether it is a Sentinel. Where Sentinels watch some of the nodes the others are
-left out: a cache beside them is another database.
+Names and images of containers are unreliable, so each container is queried: a reply to INFO shows
+a server, and whether it is a Sentinel. If Sentinels monitor some of the nodes, the other nodes are
+ignored, because a cache in the same project is another database.
+
+The module implements `harness.environments.plugins.Discovery`.
 """
 
 from __future__ import annotations
 
 import contextlib
-import itertools
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from datetime import UTC, datetime
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 import redis
 import redis.exceptions as rx
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from harness.environments.docker.containers import (
+    addresses_of,
+    candidate_ports,
+    names_of,
+    networks_of,
+    started_at,
+)
 from harness.environments.docker.engine import elsewhere, ends_here
+from harness.environments.plugins import Found, Server
 from harness.errors import UsageError
 from harness.host import Address
+from harness.inputs.addresses import PORT, is_socket
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
+from harness.redis.client.tls import tls_arguments
 
-PORT, SENTINEL_PORT = 6379, 26379
+SENTINEL_PORT = 26379
 PROBE_S = 2.0
 _NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
 START_S = 25  # what a container may need before its server answers, on a busy machine
 AGAIN_S = 0.5  # asking all of them costs time that their servers need to start
-COMPOSE_PROJECT = "com.docker.compose.project"
-COMPOSE_SERVICE = "com.docker.compose.service"
 Kind = Literal["node", "sentinel", "refusing"]  # the login
+_ANNOUNCE_QUERIES = (
+    ("CLUSTER", "NODES"),
+    ("CONFIG", "GET", "replica-announce-ip"),
+    ("SENTINEL", "CONFIG", "GET", "announce-ip"),
+)
 
 
-class Server(NamedTuple):
-    """A container in which a server answers, and its port."""
-
-    container: Any
-    port: int
-
-
-class Found(NamedTuple):
-    """The containers of a project. `others`: those that are none of the target's, as far as it is
-    known."""
-
-    nodes: Sequence[Server]
-    sentinels: Sequence[Server]
-    others: Sequence[Any]
-
-
-def find(client: Any, labels: Sequence[str], port: int | None, credentials: Credentials) -> Found:
-    """Return what runs in the labelled containers. Raises `UsageError` if no node does."""
-    what = " ".join(labels)
-    containers = client.containers.list(filters={"label": list(labels)}, ignore_removed=True)
-    if not containers:
-        raise UsageError(f"no running container has the label {what}; see `docker ps --all`")
-    containers.sort(key=lambda c: c.name)
+def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
+    """Return the roles of running containers. Raises `UsageError` if none is a node."""
     with ThreadPoolExecutor() as pool:  # whoever is out of reach takes seconds
         asked = list(pool.map(lambda c: _kind_within(c, port, credentials), containers))
     refusing = [c for c, (kind, _) in zip(containers, asked, strict=True) if kind == "refusing"]
@@ -69,18 +60,18 @@ def find(client: Any, labels: Sequence[str], port: int | None, credentials: Cred
         [Server(c, its) for c, (kind, its) in zip(containers, asked, strict=True) if kind == wanted]
         for wanted in ("node", "sentinel")
     )
-    _refuse_strangers(refusing, nodes, credentials)
+    _check_logins(refusing, nodes, credentials)
     if not nodes:
         none = (
             f"none of the containers {', '.join(c.name for c in containers)} responds as a Redis "
             "server"
         )
-        if not ends_here(s["Gateway"] for c in containers for s in _networks(c).values()):
+        if not ends_here(s["Gateway"] for c in containers for s in networks_of(c).values()):
             raise elsewhere(none)
         usual = f"{PORT} or an exposed port"
         raise UsageError(f"{none} on port {port or usual}; set the port with --port")
     watched = _watched(nodes, sentinels, credentials)
-    if not watched and any(_heeds_sentinels(node, credentials) for node in nodes):
+    if not watched and any(_is_monitored(node, credentials) for node in nodes):
         echo(
             "the nodes are monitored by Sentinels that are outside the selected containers or that "
             "reject the login, so a failover may happen without the harness; use credentials that "
@@ -88,25 +79,24 @@ def find(client: Any, labels: Sequence[str], port: int | None, credentials: Cred
             err=True,
         )
     left = [each.container for each in (nodes if watched else sentinels) if each not in watched]
-    for node in watched or nodes:
-        refuse_removed(node.container)
     others += [*refusing, *left]
-    return Found(watched or nodes, sentinels if watched else (), others)
+    monitors = {f"sentinel{i}": each for i, each in enumerate(sentinels, 1)} if watched else {}
+    return Found(watched or nodes, monitors, others)
 
 
 def _kind_within(
     container: Any, port: int | None, credentials: Credentials
 ) -> tuple[Kind | None, int]:
     """Return what answers in a container, and its port."""
-    ports = [port] if port is not None else candidates(container)
-    ends = [(at, p) for at in _addresses(container) for p in (*ports, SENTINEL_PORT)]
+    ports = [port] if port is not None else candidate_ports(container)
+    ends = [(at, p) for at in addresses_of(container) for p in (*ports, SENTINEL_PORT)]
     try:
-        return _answering(ends, credentials, by=_started(container) + START_S)
+        return _answering(ends, credentials, by=started_at(container) + START_S)
     except rx.AuthenticationError:
         return "refusing", 0
 
 
-def _refuse_strangers(
+def _check_logins(
     refusing: Sequence[Any], nodes: Sequence[Server], credentials: Credentials
 ) -> None:
     """Raise `UsageError` if a container that refuses the login is a node."""
@@ -123,21 +113,14 @@ def _refuse_strangers(
             )
 
 
-def refuse_removed(container: Any) -> None:
-    """Raise `UsageError` for a container that does not outlast its process."""
-    if container.attrs["HostConfig"].get("AutoRemove"):
-        raise UsageError(
-            f"container {container.name} was started with --rm, so killing it would delete it and "
-            "its data; start it without --rm"
-        )
-
-
 def _watched(
     nodes: Sequence[Server], sentinels: Sequence[Server], credentials: Credentials
 ) -> list[Server]:
     """Return the nodes that the Sentinels watch; tell of others. Raises `UsageError` if they belong
     to several primaries."""
-    primaries = {n: hosts for each in sentinels for n, hosts in _told(each, credentials)}
+    primaries = {
+        n: hosts for each in sentinels for n, hosts in _monitored_primaries(each, credentials)
+    }
     ours = {
         name: [node for node in nodes if hosts.intersection(names_of(node.container))]
         for name, hosts in primaries.items()
@@ -157,9 +140,9 @@ def _watched(
     return watched
 
 
-def _heeds_sentinels(node: Server, credentials: Credentials) -> bool:
+def _is_monitored(node: Server, credentials: Credentials) -> bool:
     """Return whether Sentinels listen at a node, as they do at all that they watch."""
-    for address in _addresses(node.container):
+    for address in addresses_of(node.container):
         with (
             contextlib.suppress(*_NO_REPLY),
             _client((address, node.port), credentials) as client,
@@ -168,10 +151,12 @@ def _heeds_sentinels(node: Server, credentials: Credentials) -> bool:
     return False
 
 
-def _told(sentinel: Server, credentials: Credentials) -> Iterator[tuple[str, set[str]]]:
+def _monitored_primaries(
+    sentinel: Server, credentials: Credentials
+) -> Iterator[tuple[str, set[str]]]:
     """Yield the names of the primaries that a Sentinel watches, each with the hosts of its servers;
     nothing if it does not answer."""
-    for address in _addresses(sentinel.container):
+    for address in addresses_of(sentinel.container):
         for login in _logins(credentials):
             with (
                 contextlib.suppress(*_NO_REPLY),
@@ -183,26 +168,10 @@ def _told(sentinel: Server, credentials: Credentials) -> Iterator[tuple[str, set
                 return
 
 
-def _networks(container: Any) -> Mapping[str, Any]:
-    """Return the settings of a container's connections by the name of the network."""
-    networks: Mapping[str, Any] = container.attrs["NetworkSettings"]["Networks"]
-    return networks
-
-
-def _addresses(container: Any) -> list[str]:
-    return [s["IPAddress"] for s in _networks(container).values() if s["IPAddress"]]
-
-
-def names_of(container: Any) -> Collection[str]:
-    """Return all by which others may know a container: names and addresses."""
-    aliases = [alias for s in _networks(container).values() for alias in s["Aliases"] or ()]
-    return [container.name, service_of(container), *aliases, *_addresses(container)]
-
-
 def _replicates(container: Any, found: Sequence[Server], credentials: Credentials) -> bool:
     """Return whether a container replicates with one of the data nodes that were found. One that
     has only just been started may not have connected to its primary."""
-    by = _started(container) + START_S
+    by = started_at(container) + START_S
     while True:
         others = {name for end in found for name in _replicating_with(*end, credentials)}
         if others.intersection(names_of(container)):
@@ -215,50 +184,13 @@ def _replicates(container: Any, found: Sequence[Server], credentials: Credential
 def _replicating_with(container: Any, port: int, credentials: Credentials) -> list[str]:
     """Return the primary and the replicas of a data node, by name or address. ROLE would leave out
     replicas that are still being given the data."""
-    for address in _addresses(container):
+    for address in addresses_of(container):
         with contextlib.suppress(*_NO_REPLY):
             with _client((address, port), credentials) as client:
                 info = client.info("replication")
             replicas = [str(info[f"slave{i}"]["ip"]) for i in range(info["connected_slaves"])]
             return [str(info["master_host"])] if info["role"] == "slave" else replicas
     return []
-
-
-def service_of(container: Any) -> str:
-    """Return the name of a container's service in its compose file, else its own."""
-    return str(container.labels.get(COMPOSE_SERVICE, container.name))
-
-
-def common_network(containers: Sequence[Any]) -> str:
-    """Return the first network on which all of these have an address. Raises `UsageError`."""
-    first, *others = map(_networks, containers)
-    for name, settings in first.items():
-        if settings["IPAddress"] and all(other.get(name, {}).get("IPAddress") for other in others):
-            return str(name)
-    raise UsageError(
-        f"the containers {', '.join(c.name for c in containers)} have no common Docker network on "
-        "which each has an IP address"
-    )
-
-
-def candidates(container: Any) -> list[int]:
-    """Return the ports on which a container may serve: what its command names, what it exposes, and
-    the usual one."""
-    command = [*(container.attrs["Args"] or [])]
-    named = [
-        int(word.rpartition(":")[2])
-        for option, word in itertools.pairwise(command)
-        if option in ("--port", "--tls-port", "--listen") and word.rpartition(":")[2].isdecimal()
-    ]
-    exposed = container.attrs["Config"].get("ExposedPorts") or {}
-    tcp = [int(port.partition("/")[0]) for port in exposed if port.endswith("/tcp")]
-    return list(dict.fromkeys([*named, *tcp, PORT]))
-
-
-def _started(container: Any) -> float:
-    """Return when a container was started last, in seconds since 1970."""
-    text = str(container.attrs["State"]["StartedAt"])  # with nanoseconds, of UTC
-    return datetime.fromisoformat(text[:19]).replace(tzinfo=UTC).timestamp()
 
 
 def _answering(
@@ -308,6 +240,49 @@ def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
 def _client(address: Address, login: Credentials) -> redis.Redis:
     return redis.Redis(
         *address, username=login.username, password=login.password, decode_responses=True,
-        ssl=login.tls, **login.of_redis_py(),
+        ssl=login.tls, **tls_arguments(login),
         socket_timeout=PROBE_S, socket_connect_timeout=PROBE_S, retry=Retry(NoBackoff(), 0),
     )  # fmt: skip
+
+
+def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
+    """Return the hosts that a server or Sentinel announces; none if it cannot be queried."""
+    anonymous = replace(credentials, username=None, password=None)  # Sentinels often need no login
+    for login in dict.fromkeys((credentials, anonymous)):
+        try:
+            nodes, *settings = _query(address, login)
+        except (redis.RedisError, OSError):
+            continue
+        hosts = _own_hosts(nodes) if isinstance(nodes, str) else []
+        hosts += [each[1] for each in settings if isinstance(each, list) and len(each) == 2]
+        return [host for host in hosts if host and isinstance(host, str)]
+    return []
+
+
+def _query(address: Address, login: Credentials) -> list[Any]:
+    """Return the replies to `_ANNOUNCE_QUERIES`, with an exception for each refused query."""
+    where: dict[str, Any] = {"host": address[0], "port": address[1]}
+    if is_socket(address):
+        where = {"unix_socket_path": address[0]}
+    elif login.tls:
+        where |= {"ssl": True, **tls_arguments(login)}
+    where["username"], where["password"] = login.encoded()
+    with redis.Redis(
+        **where, protocol=2, driver_info=None, decode_responses=True, encoding_errors="replace",
+        socket_timeout=PROBE_S, socket_connect_timeout=PROBE_S, retry=Retry(NoBackoff(), 0),
+    ) as client:  # fmt: skip
+        client.response_callbacks.clear()
+        pipeline = client.pipeline(transaction=False)
+        for query in _ANNOUNCE_QUERIES:
+            pipeline.execute_command(*query)
+        return list(pipeline.execute(raise_on_error=False))
+
+
+def _own_hosts(nodes: str) -> list[str]:
+    """Return the address and host name on a node's own line of CLUSTER NODES, which begins with
+    `id ip:port@bus,hostname flags`."""
+    for fields in map(str.split, nodes.splitlines()):
+        if len(fields) > 2 and "myself" in fields[2].split(","):
+            address, _, bus = fields[1].partition("@")
+            return [address.rpartition(":")[0], *bus.split(",")[1:2]]
+    return []

@@ -1,11 +1,14 @@
-"""Replies that name servers, with the addresses at which other programs reach those.
+"""Rewrites the server addresses in replies, so that applications stay behind the fault proxy.
 
-A client of Redis Cluster or of Sentinel goes where the servers send it. Servers of our own announce
-the ports of the fault proxy; those that run already announce themselves, so the proxy changes what
-they say: MOVED, ASK, REDIRECT, CLUSTER SLOTS, SHARDS, NODES, ROLE, INFO, the replies of SENTINEL,
-and its messages such as `+switch-master`. It looks for known addresses, not for commands: in all of
-them a host is followed by its port, or both have names. CLUSTER NODES and SLOTS also give a node's
-other host name or address, which clients combine with the same port, so that is rewritten too.
+A Redis Cluster or Sentinel client connects wherever the servers send it. Servers that the harness
+starts announce the proxy's ports. Servers that were already running announce their own addresses,
+so the proxy rewrites MOVED, ASK, REDIRECT, CLUSTER SLOTS, SHARDS and NODES, ROLE, INFO, the replies
+to SENTINEL, and Sentinel events such as `+switch-master`.
+
+The rewriter searches for known addresses instead of parsing each command's reply: in all of them a
+host is followed by its port, or both are named fields. CLUSTER NODES and SLOTS also contain a
+node's other host name or address, which clients combine with the same port, so that is rewritten
+too.
 """
 
 from __future__ import annotations
@@ -15,10 +18,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from harness.host import Address
+from harness.redis.resp import MAP_TYPES, STRING_TYPES, Tree, encode_tree, parse_tree
 
-LINES: Final = b"+-:_#,("  # the kinds of RESP that are a line; `$=!` are strings
-STRINGS: Final = b"$=!"
-PAIRED: Final = b"%|"
 # Between a host and its port in a text: MOVED and CLUSTER NODES, messages of Sentinels, INFO.
 BETWEEN: Final = rb"(:| |,port=|\r\nmaster_port:)"
 FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-host", b"master-port"))
@@ -28,9 +29,6 @@ REDIRECTIONS: Final = (b"-MOVED ", b"-ASK ", b"-REDIRECT ")
 HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"  # after the port in CLUSTER NODES
 MESSAGES: Final = (b"message", b"pmessage")
 
-# A part of a reply: its kind, and its text, its parts, or None.
-Part = tuple[int, "bytes | list[Part] | None"]
-
 
 class Names:
     """The public addresses of servers, by those that the servers know."""
@@ -39,9 +37,6 @@ class Names:
         self._public: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
         self._own: dict[str, bytes] = {}  # the host of each process
         self._known: re.Pattern[bytes] | None = None
-
-    def __bool__(self) -> bool:
-        return bool(self._public)
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:
         """Add a process. `hosts`: what others may call its host."""
@@ -57,12 +52,12 @@ class Names:
         """Return a reply of a process with the public addresses."""
         if reply[:1] == b"-" and not reply.startswith(REDIRECTIONS):
             return reply
-        part, end = _parsed(reply, 0)
+        part, end = parse_tree(reply, 0)
         if end < len(reply) or _is_of_users(part):  # after attributes, which no server sends here
             return reply
-        return _encoded(self._changed(part, self._own.get(process, b"")))
+        return encode_tree(self._changed(part, self._own.get(process, b"")))
 
-    def _changed(self, part: Part, own: bytes) -> Part:
+    def _changed(self, part: Tree, own: bytes) -> Tree:
         kind, value = part
         if isinstance(value, bytes):
             return kind, self._in_text(value, own)
@@ -70,7 +65,7 @@ class Names:
             return part
         parts = [self._changed(each, own) for each in value]
         self._change_pairs(parts, own)
-        if kind in PAIRED or len(parts) % 2 == 0:
+        if kind in MAP_TYPES or len(parts) % 2 == 0:
             self._change_fields(parts, own)
         return kind, parts
 
@@ -88,7 +83,7 @@ class Names:
             return found[0]
         return at[0] + between + at[1] + (bus + at[0] if bus else b"")
 
-    def _change_pairs(self, parts: list[Part], own: bytes) -> None:
+    def _change_pairs(self, parts: list[Tree], own: bytes) -> None:
         """Change each host that is followed by its port."""
         for i in range(len(parts) - 1):
             (kind, host), (kind_of_port, port) = parts[i : i + 2]
@@ -96,13 +91,13 @@ class Names:
                 continue
             at = self._public.get((host or own, port))
             if at is not None:
-                parts[i] = kind if kind in STRINGS else STRINGS[0], at[0]
+                parts[i] = kind if kind in STRING_TYPES else STRING_TYPES[0], at[0]
                 parts[i + 1] = kind_of_port, at[1]
                 # A node in CLUSTER SLOTS is its host, port, id, and a map with its other names.
                 if i == 0 and len(parts) == 4 and isinstance(metadata := parts[3][1], list):
                     _set_hosts(metadata, at[0])
 
-    def _change_fields(self, parts: list[Part], own: bytes) -> None:
+    def _change_fields(self, parts: list[Tree], own: bytes) -> None:
         """Change hosts and ports that have names, which come in any order."""
         where = {text: i + 1 for i, (_, text) in enumerate(parts) if i % 2 == 0 and _is_text(text)}
         for host, port in FIELDS:
@@ -118,51 +113,21 @@ class Names:
                     parts[where[name]] = parts[where[name]][0], at[0]
 
 
-def _set_hosts(fields: list[Part], host: bytes) -> None:
+def _set_hosts(fields: list[Tree], host: bytes) -> None:
     """Replace the host names and addresses in a list of alternating names and values."""
     for i in range(1, len(fields), 2):
         if fields[i - 1][1] in SAME_HOST and fields[i][1]:
-            fields[i] = STRINGS[0], host
+            fields[i] = STRING_TYPES[0], host
 
 
 def _is_text(value: object) -> bool:
     return isinstance(value, bytes)
 
 
-def _is_of_users(part: Part) -> bool:
+def _is_of_users(part: Tree) -> bool:
     """Return whether it is a message of an application, and of no Sentinel."""
     _, parts = part
     if not isinstance(parts, list) or not parts or parts[0][1] not in MESSAGES:
         return False
     channel = parts[-2][1]
     return not (isinstance(channel, bytes) and OF_SENTINELS.fullmatch(channel))
-
-
-def _parsed(data: bytes, at: int) -> tuple[Part, int]:
-    """Return the part of a reply that begins at a position, and where the next one does."""
-    end = data.index(b"\r\n", at)
-    kind, head, after = data[at], data[at + 1 : end], end + 2
-    if kind in LINES:
-        return (kind, head), after
-    size = int(head)
-    if size < 0:
-        return (kind, None), after
-    if kind in STRINGS:
-        return (kind, data[after : after + size]), after + size + 2
-    parts: list[Part] = []
-    for _ in range(size * (2 if kind in PAIRED else 1)):
-        part, after = _parsed(data, after)
-        parts.append(part)
-    return (kind, parts), after
-
-
-def _encoded(part: Part) -> bytes:
-    kind, value = part
-    if value is None:
-        return b"%c-1\r\n" % kind
-    if isinstance(value, list):
-        size = len(value) // 2 if kind in PAIRED else len(value)
-        return b"%c%d\r\n" % (kind, size) + b"".join(map(_encoded, value))
-    if kind in LINES:
-        return b"%c%s\r\n" % (kind, value)
-    return b"%c%d\r\n%s\r\n" % (kind, len(value), value)

@@ -1,0 +1,87 @@
+"""Selects existing containers, and reads their names, networks and ports."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from harness.errors import UsageError
+from harness.inputs.addresses import PORT
+
+COMPOSE_PROJECT = "com.docker.compose.project"
+COMPOSE_SERVICE = "com.docker.compose.service"
+
+
+def labelled(client: Any, labels: Sequence[str]) -> list[Any]:
+    """Return the running containers that have all labels, sorted by name. Raises `UsageError` if
+    there are none."""
+    containers = client.containers.list(filters={"label": list(labels)}, ignore_removed=True)
+    if not containers:
+        raise UsageError(
+            f"no running container has the label {' '.join(labels)}; see `docker ps --all`"
+        )
+    return sorted(containers, key=lambda container: container.name)
+
+
+def networks_of(container: Any) -> Mapping[str, Any]:
+    """Return the settings of a container's connections by the name of the network."""
+    networks: Mapping[str, Any] = container.attrs["NetworkSettings"]["Networks"]
+    return networks
+
+
+def addresses_of(container: Any) -> list[str]:
+    return [s["IPAddress"] for s in networks_of(container).values() if s["IPAddress"]]
+
+
+def names_of(container: Any) -> Collection[str]:
+    """Return all by which others may know a container: names and addresses."""
+    aliases = [alias for s in networks_of(container).values() for alias in s["Aliases"] or ()]
+    return [container.name, service_of(container), *aliases, *addresses_of(container)]
+
+
+def service_of(container: Any) -> str:
+    """Return the name of a container's service in its compose file, else its own."""
+    return str(container.labels.get(COMPOSE_SERVICE, container.name))
+
+
+def common_network(containers: Sequence[Any]) -> str:
+    """Return the first network on which all of these have an address. Raises `UsageError`."""
+    first, *others = map(networks_of, containers)
+    for name, settings in first.items():
+        if settings["IPAddress"] and all(other.get(name, {}).get("IPAddress") for other in others):
+            return str(name)
+    raise UsageError(
+        f"the containers {', '.join(c.name for c in containers)} have no common Docker network on "
+        "which each has an IP address"
+    )
+
+
+def candidate_ports(container: Any) -> list[int]:
+    """Return the ports on which a container may serve: what its command names, what it exposes, and
+    the usual one."""
+    command = [*(container.attrs["Args"] or [])]
+    named = [
+        int(word.rpartition(":")[2])
+        for option, word in itertools.pairwise(command)
+        if option in ("--port", "--tls-port", "--listen") and word.rpartition(":")[2].isdecimal()
+    ]
+    exposed = container.attrs["Config"].get("ExposedPorts") or {}
+    tcp = [int(port.partition("/")[0]) for port in exposed if port.endswith("/tcp")]
+    return list(dict.fromkeys([*named, *tcp, PORT]))
+
+
+def started_at(container: Any) -> float:
+    """Return when a container was started last, in seconds since 1970."""
+    text = str(container.attrs["State"]["StartedAt"])  # with nanoseconds, of UTC
+    return datetime.fromisoformat(text[:19]).replace(tzinfo=UTC).timestamp()
+
+
+def refuse_removed(container: Any) -> None:
+    """Raise `UsageError` for a container that does not outlast its process."""
+    if container.attrs["HostConfig"].get("AutoRemove"):
+        raise UsageError(
+            f"container {container.name} was started with --rm, so killing it would delete it and "
+            "its data; start it without --rm"
+        )
