@@ -18,7 +18,7 @@ from pathlib import Path
 
 from memorydb import FIRST, benchmark, cpu_s
 
-from harness.db import Target, TargetOptions
+from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.registry import load
@@ -67,7 +67,7 @@ async def main() -> None:
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(folder)))
-        target: Target = load("harness.targets", "redis")(env, TargetOptions())
+        target: Database = load("harness.targets", "redis")(env, TargetOptions())
         env.admit(Path(folder) / "traffic.bin")
         try:
             await env.open()

@@ -24,7 +24,7 @@ from typing import Any
 
 from redis.asyncio import Redis
 
-from harness.db import Target, TargetOptions
+from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.generators import TimeLimit, seconds
@@ -97,7 +97,7 @@ async def harness(target: Any, folder: Path, duration: float, direct: bool, roun
         env.nodes,
         target.describe(),
         prefix=f"x{round}{direct}:",
-        promises=target.promises,
+        promises=target.features.promises,
     )
     router = Direct(target) if direct else target
 
@@ -134,7 +134,7 @@ async def main() -> None:
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(folder)))
-        target: Target = load("harness.targets", "redis")(env, TargetOptions(binary=args.binary))
+        target: Database = load("harness.targets", "redis")(env, TargetOptions(binary=args.binary))
         try:
             await env.open()
             await target.start()

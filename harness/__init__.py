@@ -28,13 +28,14 @@ if TYPE_CHECKING:
     from harness.checkers.linearizability import check as check_linearizable
     from harness.checkers.verdict import Checker
     from harness.client import Client, ClientOptions
-    from harness.db import Target, TargetInfo, TargetOptions
+    from harness.compat.targets import Target
+    from harness.db import Database, Features, Probes, TargetOptions
     from harness.environments.protocol import Environment, EnvironmentOptions, ProcessSpec
     from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
     from harness.generators import Context, Generator, Step, invocation
     from harness.history.files import read_history
     from harness.history.operations import History, Op
-    from harness.history.record import Plan, PlannedFault, Results, RunRecord, Verdict
+    from harness.history.record import Plan, PlannedFault, Results, RunRecord, TargetInfo, Verdict
     from harness.history.recorded import Recorded
     from harness.models.base import Model
     from harness.nemesis.protocol import (
@@ -87,7 +88,8 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.report.data": ("document",),
             "harness.results": ("Run", "find_run", "plan_run"),
             "harness.spec": ("Spec",),
-            "harness.db": ("Target", "TargetInfo", "TargetOptions"),
+            "harness.compat.targets": ("Target",),
+            "harness.db": ("Database", "Features", "Probes", "TargetInfo", "TargetOptions"),
             "harness.workloads.base": ("Workload", "WorkloadOptions"),
         }.items()
         for name in names
@@ -99,12 +101,14 @@ __all__ = [
     "Client",
     "ClientOptions",
     "Context",
+    "Database",
     "DrawContext",
     "Effect",
     "Environment",
     "EnvironmentFailed",
     "EnvironmentOptions",
     "Fault",
+    "Features",
     "Generator",
     "HarnessError",
     "History",
@@ -116,6 +120,7 @@ __all__ = [
     "Op",
     "Plan",
     "PlannedFault",
+    "Probes",
     "ProcessSpec",
     "Recorded",
     "RedisConnection",

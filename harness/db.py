@@ -1,86 +1,57 @@
-"""The interface of a target, the system under test.
+"""The interface of a database, the system under test; the command line calls it the target.
 
-A target is a class that takes an `Environment` and `TargetOptions`, registered by an entry point in
-the group `harness.targets`, or given as `module:Class`. Every target implements `Target`; optional
-capabilities are protocols of their own.
+A subclass of `Database` says how to start a node and which clients it has. Everything else has a
+default. It is registered in the entry point group `harness.targets`, or named as `module:Class`.
 
-So a database of the user's needs few methods, and a fault can tell before the run whether the
-target is able to have it. With one big class whose methods may raise, that would come to light when
-the fault is injected, in a run that then has tested nothing.
+`Features` holds the facts about a database, and `Probes` the ways to inspect it. The subclasses of
+`Operations` are the optional operations that faults invoke. They are types, not methods that raise,
+so that an unsupported fault is rejected before the run instead of wasting it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import asyncio
+import contextlib
+import itertools
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol, runtime_checkable
+from typing import Any, Final, Literal, Protocol, runtime_checkable
 
-import msgspec
-
-from harness.history.events import (
-    DifferentKey,
-    Digests,
-    Evicted,
-    LogEntry,
-    NodeRole,
-    SlotsRepaired,
-)
+from harness.client import Client
+from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
+from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import Digests, LogEntry, NodeRole, What
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
-from harness.redis.client import Credentials, RedisConnection
-from harness.registry import load
-from harness.topology import Topology
+from harness.inputs.credentials import Credentials
+from harness.topology import Shard, Topology
 
-__all__ = [
-    "ChangesMembers",
-    "DifferentKey",
-    "Digests",
-    "Disturbance",
-    "Evicted",
-    "Evicts",
-    "Failover",
-    "FailsOver",
-    "HandsOver",
-    "HasAudit",
-    "HasBugs",
-    "HasBus",
-    "HasInvariants",
-    "HasLease",
-    "HasLog",
-    "HasRepairs",
-    "LogEntry",
-    "MakesPromises",
-    "MovesByHand",
-    "MovesReplicas",
-    "MovesSlots",
-    "NodeRole",
-    "Promise",
-    "ReportsDoubts",
-    "SlotsRepaired",
-    "TakesCommands",
-    "TakesOver",
-    "Target",
-    "TargetInfo",
-    "TargetOptions",
-    "TellsLag",
-    "TellsRoles",
-    "TellsSettings",
-    "Volatile",
-    "WatchedBySentinels",
-    "bugs_of",
-]
+START_TIMEOUT_S: Final = 20.0
+QUERY_TIMEOUT_S: Final = 2.0  # for one call of `ready` or `leaders`
+POLL_S: Final = 0.05
+LEADERS_MAX_AGE_NS: Final = 250_000_000
+_NO_REPLY: Final = (OSError, EOFError, TimeoutError, EnvironmentFailed)
 
-# What a fault disturbs, and a target or a workload depends on. `clock-rate`: the rate of monotonic
-# clocks, which leases depend on; `wall-clock`: the time of day, which expiry depends on.
+# What a fault disturbs, and a database or a workload depends on. `clock-rate`: the rate of
+# monotonic clocks, which leases depend on; `wall-clock`: the time of day, which expiry depends on.
 Disturbance = Literal["links", "processes", "disks", "roles", "clock-rate", "wall-clock"]
 
 
 @dataclass(frozen=True, kw_only=True)
 class TargetOptions:
-    """`binary`: the server to run. `program`: the command that starts one of the user's, see
-    `StartedByCommand`. `options`: passed to the server. `timeout_s`: per operation.
-    `bug`: one of those of a `HasBugs` target. `given`: the addresses that the user gave, by which a
-    target that `Discovers` has found its nodes."""
+    """The command-line options that concern the database.
+
+    Attributes:
+        binary: The server program (--binary).
+        program: The command that starts a user's server (--command); see `Features.by_command`.
+        options: Settings for the server (--option).
+        credentials: How clients authenticate.
+        timeout_s: The timeout of one operation.
+        bug: The deliberate bug to enable; one of `Features.bugs`.
+        given: The addresses in --nodes, before `Database.nodes_behind` expanded them.
+    """
 
     binary: str | None = None
     program: str | None = None
@@ -91,497 +62,474 @@ class TargetOptions:
     given: Sequence[Address] = ()
 
 
-@runtime_checkable
-class Discovers(Protocol):
-    """A class of targets that finds servers which already run by asking some of them, or others."""
+@dataclass(frozen=True, kw_only=True)
+class Features:
+    """Facts about a database that shape the fault plan, the checks and the report.
 
-    def nodes_behind(self, given: Sequence[Address], credentials: Credentials) -> Sequence[Address]:
-        """Return the addresses of all nodes. Raises `UsageError`, `Unreachable`."""
-        ...
+    Attributes:
+        promises: Additional guarantees. `replica-prefixes`: reads from each replica are growing
+            prefixes. `fenced`: a node that is not the primary rejects operations meant for the
+            primary. `closes-when-down`: a node closes the connection after reporting that the
+            cluster is down. `log`: the transaction log can be audited.
+        depends_on: The parts of the environment on which correctness may depend.
+        clock_error_ms: The largest error of a node's clock when no fault changes it.
+        client_discovery: Clients find the primary by querying servers, so --clients does not apply.
 
+        alarms: Log messages that indicate a crash.
+        damage: Log messages that indicate corrupt data, which only a disk fault explains.
+        broken_invariant: The prefix of the line that a process logs before it exits because one of
+            its own invariants is violated. The rest of the line describes the violation.
+        marks_points: Processes report their coverage marks; see `harness.points`.
+        takeover_point: The mark that a node reaches just before it serves as the new primary. Set
+            it only if two primaries never serve at the same time.
+        ping_request: Bytes to which any running node replies; used to verify that a pause worked.
 
-@runtime_checkable
-class StartedByCommand(Protocol):
-    """A class of targets whose servers may be others, which a command of the user's starts.
-    `by_command`: the class for them."""
+        hands_over: In a manual failover, the old primary transfers leadership itself.
+        failover_ms: About how long a primary must be unreachable before it is replaced
+            automatically; 0 if it never is, or if the time is unknown.
+        lease_ms: The duration of the primary's lease; None without leases.
+        takeover_ms: The time from the last lease renewal until another node campaigns.
+        relinks_ms: How long servers that the harness did not configure may take to notice a dead
+            replication link.
+        lag_unit: The unit of `Probes.lag`.
 
-    by_command: type[Target]
+        azs: The processes of a separate replicated transaction log; see `HasLog`.
+        store: The process that stores snapshots.
+        sentinels: Auxiliary processes, a majority of which must agree on a failover.
+        upgradable: The processes that can be restarted with a newer version; see `Upgradable`.
 
+        volatile: Why killed processes may lose acknowledged writes with the current settings, and
+            what to set instead; None if they cannot.
+        sooner: Advice on the settings for faster failovers.
+        found_settings: The durability settings that running servers reported, by node.
 
-@runtime_checkable
-class LeavesToSentinels(Protocol):
-    """A class of targets whose servers Sentinels may watch, who then decide which one is the
-    primary. `by_sentinels`: the name of the target that leaves it to them."""
+        bugs: The deliberate bugs that --bug can enable: a description of each, by name.
+        usual_nodes: The default for --nodes.
+        by_command: The class to use instead when --command is passed.
+        by_sentinels: The target to use instead when Sentinels monitor the running servers.
 
-    by_sentinels: str
-
-
-@runtime_checkable
-class Target(Protocol):
-    """The system under test, in an environment.
-
-    `promises`: its guarantees: "replica-prefixes", reads of each replica are growing prefixes;
-    "fenced", a node that is not the primary refuses operations meant for it; "closes-when-down", a
-    node closes a connection on which it has said that the cluster is down; and "log", its log can
-    be audited. `depends_on`: the parts of the environment on which its correctness may depend;
-    faults in other parts can't affect it. `alarms`: texts that indicate a crash if they are in the
-    log of a process; `damage`: those that indicate that it found its data damaged, which only
-    faults of disks explain. `clock_error_ms`: by how much the times of its nodes may be wrong when
-    no fault changes their clocks.
+    The last group is read from the class, before an instance exists.
     """
 
-    name: str
-    promises: frozenset[str]
-    depends_on: frozenset[Disturbance]
-    alarms: Sequence[str]
-    damage: Sequence[str]
-    clock_error_ms: int
+    promises: frozenset[str] = frozenset()
+    depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
+    clock_error_ms: int = 10
+    client_discovery: bool = False
+
+    alarms: Sequence[str] = ()
+    damage: Sequence[str] = ()
+    broken_invariant: str = ""
+    marks_points: bool = False
+    takeover_point: str = ""
+    ping_request: bytes = b""
+
+    hands_over: bool = False
+    failover_ms: int = 0
+    lease_ms: int | None = None
+    takeover_ms: int = 0
+    relinks_ms: int = 0
+    lag_unit: str = "entries"
+
+    azs: Sequence[str] = ()
+    store: str | None = None
+    sentinels: Sequence[str] = ()
+    upgradable: Sequence[str] = ()
+
+    volatile: str | None = None
+    sooner: str = ""
+    found_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+    bugs: Mapping[str, str] = field(default_factory=dict)
+    usual_nodes: int | None = None
+    by_command: type[Database] | None = None
+    by_sentinels: str | None = None
+
+
+def features_of(kind: type[Database]) -> Features:
+    """Return the features that a class declares; the defaults if only its instances know them."""
+    return kind.features if isinstance(kind.features, Features) else Features()
+
+
+class Database:
+    """A database in an environment. A subclass defines `name`, `clients` and `process`.
+
+    Attributes:
+        name: The name in results and messages.
+        version: The version in results.
+        ports: The names of the ports on which each node listens. Clients use the first.
+        clients: The `Client` class for each supported workload, by the workload's name.
+        protocol: The plug-in that provides the clients instead, such as `redis`.
+        features: Facts about the database; may be a property.
+    """
+
+    name: str = "database"
+    version: str = "unknown"
+    ports: Sequence[str] = ("client",)
+    clients: Mapping[str, type[Client]] = {}
+    protocol: str = ""
+    features: Features = Features()
+
+    def __init__(self, env: Environment, options: TargetOptions) -> None:
+        """Start nothing yet. Raises `UsageError` for unsupported options."""
+        self.env = env
+        self.options = options
+        self._leaders: Sequence[str] = ()
+        self._polled_at: int | None = None  # None before the start and after the end
+        self._polling: asyncio.Task[None] | None = None
+
+    # --- what a subclass usually defines
+
+    def process(self, node: str) -> ProcessSpec:
+        """Return how to start a node. Called for every start and restart."""
+        raise UsageError(
+            f"target {self.name} cannot start its nodes, because it does not define process(); "
+            "pass the addresses of running servers with --nodes"
+        )
+
+    async def ready(self, node: str) -> bool:
+        """Return whether a node can serve clients; by default, whether it accepts a connection.
+        A network error or a timeout counts as False."""
+        _, writer = await asyncio.open_connection(*self.env.control_address(node))
+        writer.close()
+        return True
+
+    async def leaders(self) -> Sequence[str]:
+        """Return the nodes that claim to be the leader, the most recently elected first. By default
+        the database is leaderless, and clients use all nodes."""
+        return ()
+
+    # --- life cycle
+
+    @classmethod
+    def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> Sequence[Address]:
+        """Return the addresses of all running nodes, discovered from those in --nodes. Raises
+        `UsageError`, `Unreachable`."""
+        return given
 
     async def start(self) -> None:
-        """Start every node and wait until the target serves; raises `UsageError` when a node
-        refuses its options, `EnvironmentFailed` when it does not come up."""
-        ...
+        """Start every node, unless the servers already run, and wait until the database serves.
+        Raises `UsageError` if a node rejects its options, otherwise `EnvironmentFailed`."""
+        if isinstance(self.env, CanStart):
+            for node in self.env.nodes:
+                await self.env.start(self.process(node))
+        await self.settle(START_TIMEOUT_S)
 
-    async def restart(self, node: str) -> None:
-        """Start a node that is dead, in the role that it should have now."""
-        ...
+    async def restart(self, node: str, /) -> None:
+        """Start a process that is dead, in the role that it should have now."""
+        if isinstance(self.env, CanRevive) and not isinstance(self.env, CanStart):
+            await self.env.revive(node)
+        else:
+            assert isinstance(self.env, CanStart), "an environment that kills can also restart"
+            await self.env.start(self.process(node))
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until every node is up and linked; raises `EnvironmentFailed`."""
-        ...
+        """Wait until every node is ready and a leader is known. Raises `EnvironmentFailed`."""
+        deadline = self.env.now() + int(timeout_s * 1e9)
+        while (problem := await self._unsettled()) is not None:
+            if self.env.now() > deadline:
+                raise EnvironmentFailed(f"{problem} after {timeout_s:.0f} s")
+            await asyncio.sleep(POLL_S)
 
-    def topology(self) -> Topology:
-        """Return the shards as they are now, as far as it is known; before `start`, without
-        primaries."""
-        ...
-
-    def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
-        """Return whether it keeps its data, and can continue, while these processes are out of
-        action and these directed links are cut."""
-        ...
-
-    def links(self, topology: Topology) -> set[tuple[str, str]]:
-        """Return the directed links that are in use with such a topology."""
-        ...
-
-    def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
-        """Return a new connection to a node. `readonly`: for reads, whatever role it has."""
-        ...
+    async def _unsettled(self) -> str | None:
+        """Return what `settle` still waits for. Raises `EnvironmentFailed` if a node has exited."""
+        for node in self.env.nodes:
+            if await self.env.state(node) == "dead":
+                raise EnvironmentFailed(f"{node} exited: {await self.env.log_tail(node)}")
+        for node in self.env.nodes:
+            try:
+                async with asyncio.timeout(QUERY_TIMEOUT_S):
+                    if not await self.ready(node):
+                        return f"{node} is not ready"
+            except _NO_REPLY as e:
+                return f"{node} is not ready ({str(e) or 'no reply'})"
+        if self.leaderless:
+            return None
+        await self._poll_leaders()
+        return None if self.topology().primaries else "no node is the leader"
 
     async def close(self) -> None:
-        """Close what the target itself has opened. The environment stops the processes."""
-        ...
+        """Close what the database object has opened. The environment stops the processes."""
+        self._polled_at = None
+        if self._polling is not None:
+            self._polling.cancel()
+            await asyncio.gather(self._polling, return_exceptions=True)
 
-    def describe(self) -> TargetInfo:
-        """Return the description of the target for the results."""
-        ...
+    # --- topology
 
+    @property
+    def leaderless(self) -> bool:
+        """Whether no node is ever reported as the leader."""
+        kind = type(self)
+        return kind.leaders is Database.leaders and kind.topology is Database.topology
 
-@runtime_checkable
-class Failover(Target, Protocol):
-    """A target with an operator's failover. `hands_over`: the primary itself performs it."""
+    def topology(self) -> Topology:
+        """Return the last known shards without blocking; before `start`, they have no primaries.
 
-    hands_over: bool
-
-    async def promote(self, node: str) -> dict[str, Any]:
-        """Make a replica the primary of its shard without asking the old one; clients follow.
-
-        Return what was observed: `old` and `new` primary, `old_offset`, `new_offset`.
+        The default is one shard, and polls `leaders` in the background. It polls on demand, because
+        a periodic task would keep a deadlocked simulation running forever.
         """
-        ...
+        stale = self._polled_at is not None and (
+            self.env.now() - self._polled_at >= LEADERS_MAX_AGE_NS
+        )
+        if stale and (self._polling is None or self._polling.done()):
+            if self._polling is not None:
+                self._polling.result()  # raises if `leaders` has a bug
+            self._polling = asyncio.create_task(self._poll_leaders())
+        primary, rival, *_ = *self._leaders, None, None
+        return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=rival),))
 
-    async def repoint(self, nodes: Sequence[str]) -> list[str]:
-        """Make these nodes replicas of the present primary of their shard; return those that were
-        reached."""
-        ...
+    async def _poll_leaders(self) -> None:
+        self._polled_at = self.env.now()
+        try:
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                self._leaders = await self.leaders()
+        except _NO_REPLY:
+            self._leaders = ()
 
+    def links(self, topology: Topology) -> set[tuple[str, str]]:
+        """Return the directed links that carry traffic, and that a partition should therefore
+        block. The default: those between all nodes, and those between clients and leaders."""
+        nodes = self.env.nodes
+        used = {*itertools.product(self.env.client_hosts, topology.primaries or nodes)}
+        return used | {(b, a) for a, b in used} | {*itertools.permutations(nodes, 2)}
 
-@runtime_checkable
-class HandsOver(Target, Protocol):
-    """A target whose primaries hand over to a replica that has everything, when told to."""
+    # --- guarantees and results
 
-    async def hand_over(self, node: str) -> dict[str, Any]:
-        """Have the primary hand over to a replica of its shard; return what was observed. Raises
-        `EnvironmentFailed`, also if it remains the primary."""
-        ...
-
-
-@runtime_checkable
-class TakesOver(Target, Protocol):
-    """A target whose replicas can make themselves the primary without a vote."""
-
-    async def take_over(self, node: str) -> dict[str, Any]:
-        """Have a replica do so; return what was observed. Raises `EnvironmentFailed`."""
-        ...
-
-
-@runtime_checkable
-class TakesCommands(Target, Protocol):
-    """A target whose nodes take an operator's commands."""
-
-    options: TargetOptions
-
-    async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
-        """Return a node's reply, by the control path. Raises `EnvironmentFailed` if there is none
-        in time, or if it is an error."""
-        ...
-
-
-@runtime_checkable
-class ReconnectsSlowly(Target, Protocol):
-    """A target whose servers, if they are not ours, may take long to notice that a link is dead.
-    `relinks_ms`: how long, by their own settings; 0 for ours."""
-
-    relinks_ms: int
-
-
-@runtime_checkable
-class TellsRoles(Target, Protocol):
-    """A target whose nodes can be asked for their roles while clients use them."""
-
-    async def roles(self) -> Sequence[NodeRole]:
-        """Return what each node says now, on the control path."""
-        ...
-
-
-@runtime_checkable
-class TellsLag(Target, Protocol):
-    """A target whose replicas can be behind their primaries, by so many of `lag_unit`."""
-
-    lag_unit: str
-
-    async def lag(self) -> Mapping[str, int]:
-        """Return by how much each replica is behind, as far as that is known. Where nodes tell it
-        with their roles, for which they are asked just before, nobody is asked again."""
-        ...
-
-
-@runtime_checkable
-class ReportsDoubts(Target, Protocol):
-    """A target that may notice reasons why no run against it can be valid."""
-
-    async def doubts(self) -> list[str]:
-        """Return the reasons, in words; called at the end of a run."""
-        ...
-
-
-@runtime_checkable
-class MakesPromises(Target, Protocol):
-    """A target that says what it promises under faults. Of any other all claims are judged."""
+    def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
+        """Return whether faults may take these processes down and block these directed links at
+        the same time. By default they may."""
+        return True
 
     def promise_under(self, fault: str, disturbs: Collection[Disturbance], /) -> Promise | None:
         """Return the guarantee under a kind of fault, or None to be checked as usual. `disturbs`
         is empty if the effect of the fault is unknown, as for --fault-command."""
-        ...
+        return None
 
+    def remedies(self, faults: Collection[str], /) -> Sequence[str]:
+        """Return advice on settings that lose less data under these kinds of fault."""
+        return ()
 
-@runtime_checkable
-class Evicts(Target, Protocol):
-    """A target whose servers may have been told to drop keys when their memory is full."""
-
-    async def evicted(self) -> Sequence[Evicted]:
-        """Return what they have dropped since `start`; called at the end of a run."""
-        ...
-
-
-@runtime_checkable
-class MarksPoints(Target, Protocol):
-    """A target whose processes say when they do something rare, see `harness.points`."""
-
-    marks_points: bool
-
-
-@runtime_checkable
-class MarksTakeovers(Target, Protocol):
-    """A target whose primaries never serve at the same time, and whose nodes reach the point
-    `takeover_point` just before they begin to."""
-
-    takeover_point: str
-
-
-class Trial(msgspec.Struct, frozen=True, kw_only=True):
-    """Faults under which the bugs of a target are hunted. `nemesis`: as --nemesis. `nodes`,
-    `options`: of the target, beside those of all runs. `broken`: the claims that the target breaks
-    under them as it is, which prove nothing. `workloads`: those that suit them best; a hunt begins
-    with each. `paced`: fields of the specification of a short run, see `Pace`. `bounds`: those
-    that say what the target promises under just these faults and settings, such as
-    `max_unavailable_s`; nothing more is drawn for such a trial. `storm`: as --storm."""
-
-    nemesis: str
-    nodes: int | None = None
-    options: Mapping[str, str] = {}
-    broken: frozenset[str] = frozenset()
-    workloads: Sequence[str] = ()
-    paced: Mapping[str, Any] = {}
-    bounds: Mapping[str, Any] = {}
-    storm: bool = False
-
-
-class Pace(msgspec.Struct, frozen=True, kw_only=True):
-    """How a simulated target gets through a cycle of faults in about a second. `options`: with
-    which it recovers that soon. `interval_s`: between the steps of a cycle; long enough for another
-    node to take over."""
-
-    interval_s: float
-    options: Mapping[str, str] = {}
-
-
-class Weakness(msgspec.Struct, frozen=True, kw_only=True):
-    """What a target breaks by design under any of some `faults`, if it has not all options in
-    `unless`. `keeps`: the claims that it keeps even so; each other one proves nothing then."""
-
-    faults: frozenset[str]
-    keeps: frozenset[str]
-    unless: Mapping[str, str] = {}
-
-
-class Hunting(msgspec.Struct, frozen=True, kw_only=True):
-    """How bugs of a target are hunted.
-
-    `workloads`: those that come first. `trials`: the faults that are drawn most often; each
-    workload begins with the `first` so many. `pace`: if simulated runs may be short. `options`:
-    of the target; those with which it recovers soon let a run have more faults. `domains`: by
-    option, other values with which a run may go where it has not been. `settings`: the same for
-    fields of a specification, in place of the usual values. `lacks`: the workloads for which it
-    lacks commands. `weaknesses`: what it does not promise, by faults."""
-
-    workloads: Sequence[str] = ()
-    trials: Sequence[Trial] = ()
-    first: int = 1
-    pace: Pace | None = None
-    options: Mapping[str, str] = {}
-    domains: Mapping[str, Sequence[str]] = {}
-    settings: Mapping[str, Sequence[Any]] = {}
-    lacks: frozenset[str] = frozenset()
-    weaknesses: Sequence[Weakness] = ()
-
-    def breaks(self, claim: str, faults: Collection[str], options: Mapping[str, str]) -> bool:
-        """Return whether the target breaks a claim by design. `faults`: the kinds of a run's
-        plan, and `failover` if servers have replaced a primary by themselves; `options`: those that
-        it was given. No weakness covers a crash."""
-        return claim != "crashes" and any(
-            claim not in weak.keeps
-            and not weak.faults.isdisjoint(faults)
-            and not (weak.unless and weak.unless.items() <= options.items())
-            for weak in self.weaknesses
+    def describe(self) -> TargetInfo:
+        """Return the description of the database for the results."""
+        return TargetInfo(
+            target=self.name,
+            version=self.version,
+            options=dict(self.options.options),
+            clock_error_ms=self.features.clock_error_ms,
         )
 
+    def probes(self, run: ProbeContext) -> Probes:
+        """Return the probes for a run."""
+        return Probes(run)
 
-@runtime_checkable
-class HasBugs(Target, Protocol):
-    """A target into which deliberate bugs can be put, to see whether a run finds them. `bugs`: what
-    each does wrong, by name. `hunting`: how they are hunted, all in the same way."""
-
-    bugs: Mapping[str, str]
-    hunting: Hunting
-
-    def bug_hits(self, logs: Mapping[str, str | None]) -> int:
-        """Return how often the bug of the run had an effect in the code, at least; called at the
-        end. `logs`: of the processes."""
-        ...
+    async def monotonic_clock(self, node: str) -> str:
+        """Return the source of a node's monotonic clock, or "" if the node does not report it.
+        Clock faults affect only `POSIX` sources. Raises `EnvironmentFailed`."""
+        return ""
 
 
-def bugs_of(target: str) -> Mapping[str, str]:
-    """Return what the deliberate bugs of a registered target do wrong, by name; none if it is not
-    `HasBugs`. Raises `UsageError` for an unknown target."""
-    found: Mapping[str, str] = getattr(load("harness.targets", target), "bugs", {})
-    return found
+# --- probes
 
 
-def hunting_of(target: str, program: str | None = None) -> Hunting:
-    """Return the `hunting` attribute of a target's class, or the default. `program`: the value of
-    --command, whose server has its own options and weaknesses. Raises `UsageError`."""
-    kind = load("harness.targets", target)
-    if program is not None:
-        kind = getattr(kind, "by_command", kind)
-    found: Hunting = getattr(kind, "hunting", Hunting())
-    return found
+class ProbeContext(Protocol):
+    """The run, as probes use it; see `harness.running.context.RunContext`."""
+
+    env: Environment
+    keys: dict[str, None]
+    undo: contextlib.AsyncExitStack
+
+    def now(self) -> int: ...
+    def since_begin(self, time: int) -> int: ...
+    def note(self, what: What) -> None: ...
+    def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None: ...
+    def tell(self, text: str) -> None: ...
 
 
-@runtime_checkable
-class HasInvariants(Target, Protocol):
-    """A target whose processes check rules about themselves, and end when one is broken.
-    `broken_invariant`: how the last line of the log of such a process begins; the rest of the line
-    says in a sentence what is wrong."""
+class Probes:
+    """Queries that inspect a database outside the workload, in the order in which a run calls them.
 
-    broken_invariant: str
+    A probe records events with `run.note`, which are checked later. The defaults do nothing, and
+    the verdict lists what was therefore not checked.
+    """
+
+    def __init__(self, run: ProbeContext) -> None:
+        self.run = run
+
+    def unchecked(self) -> list[str]:
+        """Return the names of the probes that checks depend on, and that this class lacks."""
+        needed = ("compare_replicas", "await_writes", "check_routes", "watch_clocks")
+        return [name for name in needed if getattr(type(self), name) is getattr(Probes, name)]
+
+    async def ask_primary(
+        self, shard: Shard, ask: Callable[[Any], Awaitable[None]], timeout_s: float = 5.0
+    ) -> None:
+        """Call `ask` with an open connection to a shard's primary. Only the workloads of the
+        database's own `protocol` need one. Raises `EnvironmentFailed`."""
+        raise NotImplementedError
+
+    async def watch_clocks(self) -> None:
+        """Start measuring the clocks of servers that the harness did not start."""
+
+    def watch_takeovers(self) -> None:
+        """Start testing whether each replaced primary still serves."""
+
+    async def roles(self) -> Sequence[NodeRole]:
+        """Return the role that each node reports. Polled while clients run, except simulated."""
+        return ()
+
+    async def lag(self) -> Mapping[str, int]:
+        """Return how far each replica is behind its primary. Polled right after `roles`."""
+        return {}
+
+    async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
+        """Wait until every shard accepts a write, and count the attempts by node in `sent`. Raises
+        `EnvironmentFailed` when `env.now()` passes the deadline."""
+
+    async def check_routes(self, primaries: Sequence[str | None]) -> None:
+        """Record which shard each node reports for the run's keys. `primaries`: all of the run."""
+
+    async def compare_replicas(self) -> None:
+        """Record a `Compared` event for each shard that has replicas."""
+
+    async def record_takeovers(self) -> None:
+        """End `watch_takeovers`, and record its result."""
+
+    async def record_doubts(self) -> None:
+        """Record the reasons why the run cannot be valid, as `Doubt` events, and evictions."""
+
+    async def audit(self) -> None:
+        """Record what remains to be read after the last write, such as a transaction log."""
+
+    def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
+        """Return a lower bound on how often the deliberate bug was triggered, given the logs of
+        all processes; None if that is unknown."""
+        return None
+
+    async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
+        """Delete the run's keys from servers that the harness did not start."""
+        if keys:
+            self.run.tell(f"the test keys were not deleted; their prefix is {prefix}")
 
 
-@runtime_checkable
-class Volatile(Target, Protocol):
-    """A target that may be set up to lose data when its processes are killed. `volatile`: that it
-    is, and what to give instead, in words; None if it keeps all that it acknowledged. Known when it
-    has started."""
-
-    @property
-    def volatile(self) -> str | None: ...
+# --- optional operations
 
 
-@runtime_checkable
-class TellsSettings(Target, Protocol):
-    """A target whose servers, if they run already, are asked for settings. `found_settings`: by
-    node; known when it has started."""
+class Operations(Database, ABC):
+    """A group of operations that some faults require. A database supports the group if it has the
+    methods; as in `collections.abc`, it need not inherit them. All raise `EnvironmentFailed`."""
 
-    found_settings: Mapping[str, Mapping[str, str]]
-
-
-@runtime_checkable
-class SuggestsOptions(Target, Protocol):
-    """A target that can be set up to lose less. `remedies`: sentences that say how, given the kinds
-    of fault of a run."""
-
-    def remedies(self, faults: Collection[str], /) -> Sequence[str]: ...
+    @classmethod
+    def __subclasshook__(cls, other: type) -> bool:
+        methods = cls.__abstractmethods__
+        if methods and cls.__module__.startswith("harness."):
+            return all(hasattr(other, method) for method in methods)
+        return NotImplemented  # type: ignore[no-any-return]
 
 
-@runtime_checkable
-class WaitsToFailOver(Target, Protocol):
-    """A target that can be set up to replace a primary sooner. `sooner`: a sentence that says how;
-    empty if it can't."""
+class Failover(Operations):
+    """Manual failover."""
 
-    @property
-    def sooner(self) -> str: ...
+    @abstractmethod
+    async def promote(self, node: str) -> dict[str, Any]:
+        """Make a replica the primary of its shard, without contacting the old primary unless
+        `Features.hands_over`. Return the `old` and `new` primary, `old_offset` and `new_offset`."""
+
+    @abstractmethod
+    async def repoint(self, nodes: Sequence[str]) -> list[str]:
+        """Make nodes replicas of their shard's primary; return the nodes that were reached."""
 
 
-@runtime_checkable
-class Upgradable(Target, Protocol):
-    """A target of which nodes of two versions may run beside each other. `upgradable`: the
-    processes that have a version."""
+class HandsOver(Operations):
+    """Planned failover to a replica that has caught up."""
 
-    @property
-    def upgradable(self) -> Sequence[str]: ...
+    @abstractmethod
+    async def hand_over(self, node: str) -> dict[str, Any]:
+        """Transfer leadership to a replica; return what was observed, as `promote` does."""
 
+
+class TakesOver(Operations):
+    """Failover without an election."""
+
+    @abstractmethod
+    async def take_over(self, node: str) -> dict[str, Any]:
+        """Make a replica declare itself the primary; return what was observed."""
+
+
+class Upgradable(Operations):
+    """Rolling upgrades of the processes in `Features.upgradable`."""
+
+    @abstractmethod
     def upgrade(self) -> str:
-        """Have every process that is started from now on run the next version; return that."""
-        ...
+        """Use the next version for every later restart, and return that version."""
 
 
-@runtime_checkable
-class MovesSlots(Target, Protocol):
-    """A target with several shards, between which slots can move."""
+class MovesSlots(Operations):
+    """Slot migration between shards."""
 
+    @abstractmethod
     async def move_slots(self, first: int, last: int, shard: str) -> None:
-        """Begin to move slots, which belong to one shard, to another one. Raises
-        `EnvironmentFailed`."""
-        ...
+        """Start migrating a range of slots from one shard to `shard`."""
 
+    @abstractmethod
     async def moves_under_way(self) -> list[str]:
-        """Return, in words, the moves that have neither ended nor been taken back."""
-        ...
+        """Describe the migrations that have neither finished nor been rolled back."""
 
+    @abstractmethod
     async def owners(self, node: str) -> Sequence[tuple[int, int, str]]:
-        """Return (first slot, last slot, shard), in order, as a node says. Raises
-        `EnvironmentFailed`."""
-        ...
+        """Return a node's slot map as sorted (first slot, last slot, shard)."""
 
+    @abstractmethod
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
-        """Return how many keys of some slots a primary has, whether or not its shard owns them.
-        Raises `EnvironmentFailed`."""
-        ...
+        """Return how many keys a primary has in some slots, whether or not it owns them."""
 
 
-@runtime_checkable
-class MovesByHand(MovesSlots, Protocol):
-    """A target whose slots the harness moves itself, command by command."""
+class ChangesMembers(MovesSlots):
+    """Adding and removing nodes and shards."""
 
-    def unfinished_moves(self) -> list[str]:
-        """Return, in words, the moves that it still makes, without those that nodes refuse."""
-        ...
-
-
-@runtime_checkable
-class HasRepairs(Target, Protocol):
-    """A cluster with an operator who gives slots that lost their owner to a shard again. `repairs`:
-    what he did so far, with times as `Environment.now` returns them."""
-
-    @property
-    def repairs(self) -> Sequence[SlotsRepaired]: ...
-
-
-@runtime_checkable
-class ChangesMembers(MovesSlots, Protocol):
-    """A target whose shards get and lose nodes while it runs, and which gets and loses shards."""
-
+    @abstractmethod
     async def leave(self, node: str) -> None:
-        """Take a node, which has been stopped, out of its shard. The shard ends with its last node,
-        and must not own slots then. Raises `EnvironmentFailed`."""
-        ...
+        """Remove a stopped node from its shard. Removing the last node removes the shard, which
+        must not own slots then."""
 
+    @abstractmethod
     async def join(self, node: str, shard: str | None) -> str:
-        """Start a node that has left: as a replica of a shard, or for None as the primary of a new
-        one, which owns no slots yet. Return the shard. Raises `EnvironmentFailed`."""
-        ...
+        """Start a removed node as a replica of `shard`, or with None as the primary of a new shard
+        without slots. Return the shard."""
 
 
-@runtime_checkable
-class MovesReplicas(Target, Protocol):
-    """A target whose replicas can go to another shard as they are, with their data."""
+class MovesReplicas(Operations):
+    """Moving a replica, with its data, to another shard."""
 
+    @abstractmethod
     async def move_replica(self, node: str, shard: str) -> None:
-        """Have a replica follow the primary of a shard. Raises `EnvironmentFailed`."""
-        ...
+        """Make a replica follow the primary of a shard."""
 
 
-@runtime_checkable
-class HasBus(Target, Protocol):
-    """A cluster whose nodes tell each other, and vote, on links of their own: the cluster bus."""
+class HasBus(Operations):
+    """Separate links for gossip and elections, which can be partitioned alone."""
 
+    @abstractmethod
     def bus_links(self) -> set[tuple[str, str]]:
-        """Return the directed pairs of nodes that it joins, as `link_on` names its ends."""
-        ...
+        """Return these links as directed pairs, whose ends are named by `link_on`."""
 
 
-@runtime_checkable
-class FailsOver(Target, Protocol):
-    """A target that replaces a primary by itself. `failover_ms`: how long the old one must be away
-    for that, about; 0 if it is not known."""
+class HasLog(Operations):
+    """A replicated transaction log in the separate processes `Features.azs`."""
 
-    @property
-    def failover_ms(self) -> int: ...
-
-
-@runtime_checkable
-class WatchedBySentinels(Target, Protocol):
-    """A target whose clients ask Sentinels for the primary. `sentinels`: their processes.
-    `watched_as`: the name by which they know the primary."""
-
-    sentinels: Sequence[str]
-
-    @property
-    def watched_as(self) -> str: ...
-
-
-@runtime_checkable
-class HasLease(Target, Protocol):
-    """A target whose primary serves while it has a lease. `lease_ms`: how long one lasts.
-    `takeover_ms`: how long after the last renewal another node campaigns."""
-
-    lease_ms: int
-    takeover_ms: int
-
-
-@runtime_checkable
-class HasLog(Target, Protocol):
-    """A target with a replicated log of its own. `azs`: its processes."""
-
-    azs: Sequence[str]
-
+    @abstractmethod
     async def readmitted(self, process: str) -> bool:
-        """Return whether a process of the log that was wiped is a voting member again."""
-        ...
+        """Return whether a log replica that was wiped is a voting member again."""
+
+
+# Only until harness/nemesis uses `Database` and `Features`.
+Target = Database
 
 
 @runtime_checkable
-class HasSnapshots(Target, Protocol):
-    """A target that stores snapshots. `store`: the process that keeps them; None if none does."""
-
-    store: str | None
+class HasLease(Protocol):
+    lease_ms: int
 
 
 @runtime_checkable
-class HasAudit(Target, Protocol):
-    """A target whose logs can be read from outside."""
-
-    async def audit(self) -> tuple[list[LogEntry], list[Digests]]:
-        """Return the entries of all logs, and for each log digests of nodes, copies and snapshots,
-        after the last write; `Digests.error` is set if a log could not be read."""
-        ...
+class MarksPoints(Protocol):
+    marks_points: bool

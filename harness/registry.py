@@ -21,7 +21,7 @@ from harness.inputs.search_path import admit_users_modules
 
 # Attributes that a class given as module:Class must have.
 _REQUIRED = {
-    "target": ("promises", "start", "topology"),
+    "target": ("features", "start", "topology"),
     "environment": ("simulated", "open", "now"),
     "fault": ("name", "traits", "takes", "available", "draw", "inject"),
     "workload": ("generator", "claims"),

@@ -9,8 +9,7 @@ from unittest.mock import Mock
 
 import msgspec
 
-from harness.db import MovesByHand
-from harness.redis.probes.slot_owners import owners
+from harness.redis.probes.slot_owners import MovesByHand, owners
 from harness.topology import Topology
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
-from harness.db import hunting_of
 from harness.errors import HarnessError, UsageError
 from harness.history.events import ProcessEnded
+from harness.hunting import hunting_of
 from harness.judging.violations import violations
 from harness.pipeline import Judged
 from harness.points import listening

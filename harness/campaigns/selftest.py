@@ -21,8 +21,8 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.journal import append_entry, read_entries
 from harness.campaigns.outcome import Outcome, run_one
 from harness.campaigns.workers import collect_files, isolated, unpack
-from harness.db import bugs_of
 from harness.errors import UsageError
+from harness.hunting import bugs_of
 from harness.results import plan_run
 from harness.verdicts import UNKNOWN
 

@@ -15,9 +15,10 @@ from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
 from harness.cli.help import Row, columns
 from harness.cli.parameters import Command
-from harness.db import Target, TargetOptions, bugs_of
+from harness.db import Database, TargetOptions
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
+from harness.hunting import bugs_of
 from harness.inputs.placement import DECLARED, example
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
@@ -27,7 +28,7 @@ from harness.registry import load, names
 # Enough nodes for every fault; addresses that nothing is sent to.
 NODES = 5
 ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, NODES + 1))
-Located = tuple[Target, Environment]
+Located = tuple[Database, Environment]
 Places = tuple[dict[str, list[Located]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
 KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
@@ -156,11 +157,11 @@ def places() -> Places:
     return found, missing
 
 
-def _target(name: str, env: Environment) -> Target:
+def _target(name: str, env: Environment) -> Database:
     """Return a target that is never started, with several shards if it can have them."""
     kind = load("harness.targets", name)
     if "shards" in kind.settings and isinstance(env, CanStart):
-        made: Target = kind(env, TargetOptions(options={"shards": "3"}))
+        made: Database = kind(env, TargetOptions(options={"shards": "3"}))
     else:
         made = kind(env, TargetOptions())
     return made

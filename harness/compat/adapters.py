@@ -12,7 +12,7 @@ from harness.checkers import linearizability
 from harness.checkers.budget import Meter
 from harness.checkers.replication.replies import AnsweredByReplica
 from harness.checkers.verdict import Verdict
-from harness.db import Disturbance, Target
+from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment
 from harness.formats import exports
 from harness.formats.shapes import Shaped
@@ -103,7 +103,10 @@ def judge(recorded: Recorded, record: RunRecord, warnings: Sequence[str] = ()) -
 
 
 def chosen(
-    text: str, target: Target, env: Environment, commands: Mapping[str, str] = catalogue.NO_COMMANDS
+    text: str,
+    target: Database,
+    env: Environment,
+    commands: Mapping[str, str] = catalogue.NO_COMMANDS,
 ) -> list[Fault]:
     """Return the faults of `--nemesis` that are possible."""
     return selection.possible(text, catalogue.named(text, commands), target, env)

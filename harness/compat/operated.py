@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from harness.db import TargetInfo
+from harness.history.record import TargetInfo
 from targets.replicated.operator import OperatorFailover
 
 
@@ -22,7 +22,7 @@ class Operated(OperatorFailover):
     def __init_subclass__(cls, **arguments: Any) -> None:
         super().__init_subclass__(**arguments)
         if "describe" in vars(cls):
-            cls.describe = _typed(vars(cls)["describe"])  # type: ignore[attr-defined]
+            cls.describe = _typed(vars(cls)["describe"])  # type: ignore[method-assign,assignment]
 
     @property
     def _starts(self) -> bool:

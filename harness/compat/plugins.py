@@ -34,4 +34,8 @@ def adapt(kind: str, plugin: type) -> type:
         from harness.compat.environments import with_named_ports
 
         return with_named_ports(plugin)
+    if kind == "target" and hasattr(plugin, "open_to") and hasattr(plugin, "start"):
+        from harness.compat.targets import adapted  # imports redis-py
+
+        return adapted(plugin)
     return plugin

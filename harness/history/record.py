@@ -56,7 +56,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The system under test, as described in the results. `clock_error_ms`: see `Target`."""
+    """The system under test, as described in the results. `clock_error_ms`: see `Features`."""
 
     target: str
     version: str
@@ -84,7 +84,7 @@ class Promise(msgspec.Struct, frozen=True):
 class Asked(msgspec.Struct, frozen=True, kw_only=True):
     """What the names in a spec meant when the run began, so that its verdict does not depend on
     what classes say later. `classes`: those of the target, the environment and the workload, as
-    `module:Class`. `promises`: what the target promised, see `Target`. `minimum`: how many
+    `module:Class`. `promises`: what the target promised, see `Features`. `minimum`: how many
     operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
     `memory` (of processes) or `slots`. `claims`: those of the workload.
     `invariants`: whether processes checked rules about themselves. `under`: what the target
@@ -100,6 +100,7 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     invariants: bool = False
     under: dict[str, Promise] = {}
     protocol: str = "redis"  # the only one in earlier releases
+    unchecked: list[str] = []  # the probes that the database lacks; see `Probes.unchecked`
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):

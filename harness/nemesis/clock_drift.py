@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from typing import Annotated, Any
 
 from msgspec import Meta
 
-from harness.db import TakesCommands, Target
+from harness.db import Target
 from harness.environments.protocol import CanSkewClocks, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -24,7 +23,6 @@ from harness.nemesis.protocol import (
 from harness.nemesis.system import System
 
 DRIFT_PPM = 50_000  # at strength 100 %: a clock gains or loses up to three seconds a minute
-INFO_TIMEOUT_S = 0.5
 NOTICEABLE_NS = 1_000_000
 CLOCKS = (CanSkewClocks, "cannot change the clocks of hosts")
 
@@ -93,16 +91,15 @@ class Drifting:
 async def monotonic_clock(system: System[Any, Any], node: str) -> str | None:
     """Return the field `monotonic_clock` of a real server's INFO: "" if there is none, and None if
     the server does not reply."""
-    if system.env.simulated or not isinstance(system.target, TakesCommands):
+    if system.env.simulated:
         return ""
     if node in system.down | system.paused:
         return None
     try:
-        info = await system.target.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
+        clock: str = await system.target.monotonic_clock(node)
     except EnvironmentFailed:
         return None
-    found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
-    return found[1].strip() if found else ""
+    return clock
 
 
 async def with_clock(

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from harness.db import FailsOver, HasLease, Target
+from harness.db import Target
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.nemesis import victims
 from harness.nemesis.availability import lacking
@@ -57,11 +57,8 @@ class ClockFreeze:
         return lacking(target, env, environment=CLOCKS) or lacking(target, env, environment=PAUSES)
 
     def draw(self, chance: DrawContext, system: System[CanSkewClocks, Target]) -> Arguments:
-        target, replaced_ms = system.target, USUAL_MS
-        if isinstance(target, HasLease):
-            replaced_ms = target.takeover_ms
-        elif isinstance(target, FailsOver):
-            replaced_ms = target.failover_ms or USUAL_MS
+        features = system.target.features
+        replaced_ms = features.takeover_ms or features.failover_ms or USUAL_MS
         return {
             "victim": victims.draw_node(chance, system),
             "ms": min(20_000, chance.rng.randint(replaced_ms // 2, 2 * replaced_ms)),

@@ -113,7 +113,7 @@ class Damaged(Wiped):
             return effect
         log = (await self.logs.read()).get(self._process, "")
         file = self.did["file"]
-        noticed = any(text in log for text in self._system.target.damage)
+        noticed = any(text in log for text in self._system.target.features.damage)
         noticed = noticed or file.endswith(tuple(NOTICED.findall(log)))
         if not noticed and (self._may_be_unsynced or file.endswith(tuple(UNSEEN.findall(log)))):
             return Effect(effective=False, measured=effect.measured)

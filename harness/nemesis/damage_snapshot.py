@@ -6,7 +6,7 @@ import asyncio
 import re
 from typing import Any
 
-from harness.db import HasSnapshots, Target
+from harness.db import Target
 from harness.environments.protocol import CanDamage, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.damage import DAMAGES, PLACES, DamageArguments, LaterLogs
@@ -40,18 +40,18 @@ class DamageSnapshot:
 
     def available(self, target: Target, env: Environment) -> str | None:
         missing = lacking(target, env, environment=DAMAGES)
-        if missing is None and not (isinstance(target, HasSnapshots) and target.store is not None):
+        if missing is None and target.features.store is None:
             return f"target {target.name} has no snapshot store process in this configuration"
         return missing
 
-    def draw(self, chance: DrawContext, system: System[CanDamage, HasSnapshots]) -> Arguments:
+    def draw(self, chance: DrawContext, system: System[CanDamage, Target]) -> Arguments:
         number = chance.rng.randint(1, max(1, len(system.env.nodes) - 1))
         return {"number": number, "place": chance.rng.randrange(PLACES)}
 
     async def inject(
-        self, system: System[CanDamage, HasSnapshots], arguments: Arguments
+        self, system: System[CanDamage, Target], arguments: Arguments
     ) -> DamagedSnapshot:
-        store, topology = system.target.store, system.target.topology()
+        store, topology = system.target.features.store, system.target.topology()
         assert store is not None
         replicas = [n for s in topology.shards for n in s.replicas if n in system.up]
         if store in system.down or not replicas:
@@ -64,7 +64,7 @@ class DamageSnapshot:
 
 
 class DamagedSnapshot:
-    def __init__(self, system: System[CanDamage, HasSnapshots], store: str, node: str) -> None:
+    def __init__(self, system: System[CanDamage, Target], store: str, node: str) -> None:
         self.did: dict[str, Any] = {"process": store, "node": node}
         self._system = system
         self._store = store

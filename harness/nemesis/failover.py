@@ -60,7 +60,7 @@ class PromoteReplica:
         target = system.target
         named = target.topology().of_node(arguments["to"])
         shard = named or victims.shard_of(arguments["to"], system)
-        if shard.primary is None and not target.hands_over:
+        if shard.primary is None and not target.features.hands_over:
             raise NoPrimary
         if isinstance(target, TakesOver) and not shard.slots:
             raise Skipped(
@@ -70,7 +70,7 @@ class PromoteReplica:
         able = [n for n in shard.replicas if n in system.up]
         separated = [n for n in able if (shard.primary, n) in cut]
         candidates = separated or able
-        if not candidates and target.hands_over:  # it does not need a replica that is up
+        if not candidates and target.features.hands_over:  # it does not need a replica that is up
             candidates = shard.replicas
         if not candidates:
             raise Skipped("no replica is available for promotion")

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import Any
 
-from harness.db import ChangesMembers, HasSnapshots, Target
+from harness.db import ChangesMembers, Target
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
@@ -107,7 +107,7 @@ def _replica(system: System[Any, Any], role: str) -> tuple[str, Shard]:
 def _can_found(system: System[Any, Any], node: str) -> bool:
     """Return whether a node can become the primary of a new shard now: it must reach most processes
     of the log, and the store of snapshots; without a log, all other nodes."""
-    if isinstance(system.target, HasSnapshots) and system.target.store in system.down:
+    if system.target.features.store in system.down:
         return False
     cut = flows(system.grudge())
     if not system.azs:

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from harness.db import HasLease, Target
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -114,4 +114,4 @@ class Silenced(Killed):
 
 
 def _lease_ms(target: Target) -> int:
-    return target.lease_ms if isinstance(target, HasLease) else LEASE_MS
+    return target.features.lease_ms or LEASE_MS

@@ -42,18 +42,17 @@ class PauseAtLease:
             target, env, environment=PAUSES, capability=(HasLease, "does not use leader leases")
         )
 
-    def draw(self, chance: DrawContext, system: System[CanPause, HasLease]) -> Arguments:
-        lease_ms = system.target.lease_ms
+    def draw(self, chance: DrawContext, system: System[CanPause, Target]) -> Arguments:
+        lease_ms = system.target.features.lease_ms or 0
         low, high = lease_ms - lease_ms // 2, lease_ms + lease_ms * 3 // 2
         drawn = [chance.rng.randint(low, high) for _ in range(PAUSE_COUNT)]
         return {"pauses_ms": [min(ms, PAUSE_MS_MAX) for ms in drawn]}
 
     def injection_ms(self, arguments: Arguments, target: Target) -> int:
-        assert isinstance(target, HasLease)
         pauses = arguments["pauses_ms"]
         return sum(pauses) + len(pauses) * _between_ms(target)
 
-    async def inject(self, system: System[CanPause, HasLease], arguments: Arguments) -> Done:
+    async def inject(self, system: System[CanPause, Target], arguments: Arguments) -> Done:
         pauses: list[dict[str, Any]] = []
         probe = PauseProbe(system.env)
         for ms in arguments["pauses_ms"]:
@@ -77,13 +76,13 @@ class PauseAtLease:
         return Done({"pauses": pauses}, probe.effect(any(p["stopped"] for p in pauses), {}))
 
 
-def _running_primary(system: System[CanPause, HasLease]) -> str | None:
+def _running_primary(system: System[CanPause, Target]) -> str | None:
     """Return the primary of the first shard whose primary is known and runs."""
     stopped = system.down | system.paused
     primaries = system.target.topology().primaries
     return next((node for node in primaries if node not in stopped), None)
 
 
-def _between_ms(target: HasLease) -> int:
+def _between_ms(target: Target) -> int:
     """Return the time from the end of a pause to the next one."""
-    return min(target.lease_ms // 2, BETWEEN_MS_MAX)
+    return min((target.features.lease_ms or 0) // 2, BETWEEN_MS_MAX)

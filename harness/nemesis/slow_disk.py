@@ -6,7 +6,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
-from harness.db import HasLease, Target
+from harness.db import Target
 from harness.environments.protocol import CanSlowDisks, Environment
 from harness.nemesis.availability import lacking
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
@@ -35,7 +35,7 @@ class SlowDisk:
         return lacking(target, env, environment=SLOWS)
 
     def draw(self, chance: DrawContext, system: System[CanSlowDisks, Target]) -> Arguments:
-        lease_ms = system.target.lease_ms if isinstance(system.target, HasLease) else 0
+        lease_ms = system.target.features.lease_ms or 0
         most = chance.scaled(max(FSYNC_MS, lease_ms // SYNCS_A_LEASE))
         return {"fsync_ms": chance.rng.randint(min(5, most), most)}
 

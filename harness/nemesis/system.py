@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from harness.db import HasLog, Target
+from harness.db import Target
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Grudge, Network
 from harness.nemesis.grudges import flows, join
 
@@ -62,7 +62,7 @@ class System(Generic[E_co, T_co]):
     @property
     def azs(self) -> list[str]:
         """The processes of the target's log."""
-        return list(self.target.azs) if isinstance(self.target, HasLog) else []
+        return list(self.target.features.azs)
 
     @property
     def hosts(self) -> list[str]:

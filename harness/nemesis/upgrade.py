@@ -40,7 +40,7 @@ class Upgrade:
         reason = lacking(target, env, environment=STARTS) or lacking(
             target, env, environment=KILLS, capability=(Upgradable, "does not support upgrades")
         )
-        if reason is None and not (isinstance(target, Upgradable) and target.upgradable):
+        if reason is None and not (isinstance(target, Upgradable) and target.features.upgradable):
             return "there is no version to upgrade to; pass --option upgrade-to=PATH"
         return reason
 
@@ -49,18 +49,18 @@ class Upgrade:
 
     def injection_ms(self, arguments: Arguments, target: Target) -> int:
         assert isinstance(target, Upgradable)
-        return int(arguments["between_ms"]) * len(target.upgradable)
+        return int(arguments["between_ms"]) * len(target.features.upgradable)
 
     async def inject(self, system: System[CanKill, Upgradable], arguments: Arguments) -> Done:
         """Upgrade what runs; what another fault has killed is started with the new version then."""
         env, target = system.env, system.target
         if system.paused:
             raise Skipped("a paused process cannot be stopped for the upgrade")
-        if not target.upgradable:
+        if not target.features.upgradable:
             raise Skipped("there is no later version to upgrade to")
         primaries = target.topology().primaries
         nodes = sorted(env.nodes, key=primaries.__contains__)
-        others = [p for p in target.upgradable if p not in nodes]
+        others = [p for p in target.features.upgradable if p not in nodes]
         version = target.upgrade()
         upgraded: list[str] = []
         failed: EnvironmentFailed | None = None

@@ -15,7 +15,7 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
-from harness.db import Failover, WatchedBySentinels
+from harness.db import Failover
 from harness.errors import UsageError
 from harness.nemesis.grudges import flows
 from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
@@ -47,7 +47,7 @@ def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     shard, suffix = draw_shard(rng, target.topology())
     count = len(shard.nodes)
     if chance.primary_moves:
-        if isinstance(target, Failover) and target.hands_over and count > 1:
+        if isinstance(target, Failover) and target.features.hands_over and count > 1:
             return f"replica {rng.randint(1, count - 1)}{suffix}"
         return f"primary{suffix}"
     if rng.random() < 0.5:
@@ -93,9 +93,9 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
 
 def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
     """Return whether some Sentinel would still reach a majority, if the target has any."""
-    if not isinstance(system.target, WatchedBySentinels):
+    if not system.target.features.sentinels:
         return True
-    all, cut = system.target.sentinels, flows(system.grudge())
+    all, cut = system.target.features.sentinels, flows(system.grudge())
     left = [each for each in all if each not in {process, *system.down, *system.paused}]
     reached = (sum(cut.isdisjoint({(one, other), (other, one)}) for other in left) for one in left)
     return max(reached, default=0) > len(all) // 2

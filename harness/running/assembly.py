@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from harness.client import WriteConcern
-from harness.db import Discovers, Target, TargetOptions
+from harness.db import Database, TargetOptions
 from harness.environments.external import parse_nodes
 from harness.environments.protocol import (
     CanReplay,
@@ -29,7 +29,6 @@ from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.redis.client import Guiding
 from harness.running.plan import check_operations, complete, draw_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.running.worker import Worker
@@ -47,7 +46,7 @@ class Parts:
 
     spec: Spec
     env: Environment
-    target: Target
+    target: Database
     workload: Workload
     protocol: str
     worker: type[Worker]
@@ -81,7 +80,7 @@ def assemble(
     if isinstance(env, HasMonitors) and env.monitors:
         asked = asked.watched()
     spec = asked.spec
-    target: Target = asked.target(
+    target: Database = asked.target(
         env,
         TargetOptions(
             binary=spec.binary,
@@ -93,7 +92,7 @@ def assemble(
             given=_given(spec),
         ),
     )
-    if spec.clients is not None and isinstance(target, Guiding):
+    if spec.clients is not None and target.features.client_discovery:
         raise UsageError(
             f"--clients cannot be used with target {spec.target}, whose clients discover the "
             "primary by querying the servers"
@@ -134,7 +133,7 @@ def workload_for(parts: Parts, spec: Spec, folder: Path) -> Workload:
 def _workload(
     spec: Spec,
     env: Environment,
-    target: Target,
+    target: Database,
     folder: Path,
     kind: Any,
     protocol: str,
@@ -142,9 +141,10 @@ def _workload(
     moving: bool,
 ) -> Workload:
     return make_workload(
-        spec, env.nodes, target.describe(), key_prefix(env, folder), promises=target.promises,
-        owned=isinstance(env, CanStart), replicas_of=partial(_replicas_of, target), kind=kind,
-        moving=moving, protocol=protocol, leaderless=getattr(target, "leaderless", False),
+        spec, env.nodes, target.describe(), key_prefix(env, folder),
+        promises=target.features.promises, owned=isinstance(env, CanStart),
+        replicas_of=partial(_replicas_of, target), kind=kind, moving=moving, protocol=protocol,
+        leaderless=target.leaderless,
     )  # fmt: skip
 
 
@@ -172,7 +172,7 @@ def _environment(asked: Resolved, folder: Path, *, faults: bool, trace: Path | N
     """Return the environment of a run. `faults`: whether it may have any. Raises `UsageError` for
     options that it can't meet."""
     spec, addresses = asked.spec, asked.spec.addresses
-    if addresses and isinstance(asked.target, Discovers):
+    if addresses:
         addresses = joined(asked.target.nodes_behind(_given(spec), asked.credentials))
     env: Environment = asked.environment(
         EnvironmentOptions(
@@ -227,7 +227,7 @@ def _admit(env: Environment, spec: Spec, folder: Path) -> None:
     env.admit(folder / TRAFFIC, tls=spec.tls)
 
 
-def _check_replicas(spec: Spec, concern: WriteConcern, target: Target) -> None:
+def _check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None:
     """Raise `UsageError` for a write concern that wants more replicas than there are."""
     replicas = min((len(shard.nodes) - 1 for shard in target.topology().shards), default=None)
     if replicas is not None and concern.replicas > replicas:
@@ -237,7 +237,7 @@ def _check_replicas(spec: Spec, concern: WriteConcern, target: Target) -> None:
         )
 
 
-def _replicas_of(target: Target, keys: Sequence[str]) -> int:
+def _replicas_of(target: Database, keys: Sequence[str]) -> int:
     """Return how many replicas the shard of some keys has now; 0 if no shard has them all."""
     shard = target.topology().of_keys(keys)
     return 0 if shard is None else len(shard.nodes) - 1

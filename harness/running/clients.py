@@ -56,7 +56,8 @@ class Clients:
         """Whether half of the workers are sticky. That is the default for a database which
         guarantees that a stale primary rejects operations."""
         asked = self._parts.spec.clients
-        return asked == "stubborn" or (asked is None and "fenced" in self._parts.target.promises)
+        fenced = "fenced" in self._parts.target.features.promises
+        return asked == "stubborn" or (asked is None and fenced)
 
     def _timeout_s(self, worker: int) -> float:
         """Return --timeout, or else a random timeout. If all workers timed out at the same moment,

@@ -2,43 +2,30 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
 from typing import Any
 
-import redis.exceptions as rx
-
-from harness.db import MarksTakeovers
-from harness.environments.protocol import CanStart, CanWatchPoints
-from harness.errors import EnvironmentFailed
 from harness.generators import Generator, Nothing
-from harness.history.events import What
+from harness.history.events import Digests, LogEntry, What
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import ELECTION_S, Nemesis
-from harness.redis.client import ConnectFailed, RedisConnection
-from harness.redis.probes.clocks import Clocks
-from harness.redis.probes.stale_primary import Rivals
 from harness.results import Run
 from harness.running.assembly import Parts
 from harness.running.clients import Clients
 from harness.running.events import Channel, Event, Listener, Message, PhaseBegan
 from harness.running.primaries import Primaries
 from harness.running.versions import versions
-from harness.topology import Shard
-
-ASK_TIMEOUT_S = 5.0
+from harness.workloads.values import Values
 
 
 class RunContext:
     """The state of a run. `keys`: those used so far, in order of first use; `owns_keys`: nobody
     else uses them, so they may be deleted. `undo`: the ends of what phases have begun, called in
     reverse order when the run ends, however it ends. `tried`: by node, how many writes were tried
-    to see whether it takes any. `clocks`: of nodes, if nobody has checked them before.
-    `rivals`: old primaries, where takeovers are heard of at once."""
+    to see whether it takes any. `probes`: those that the database offers."""
 
     def __init__(self, parts: Parts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
         self.parts, self.folder = parts, folder
@@ -54,15 +41,14 @@ class RunContext:
         self.owns_keys = True
         self.tried: Counter[str] = Counter()
         self.clients = Clients(parts, self.keys_of)
-        self.primaries = Primaries(parts.env, parts.target, self.now)
-        self.clocks: Clocks | None = None
-        self.rivals: Rivals | None = None
         self.faults_left: Generator = Nothing()  # those that the time limit has left out
         self.next_process = 0
         self.undo = contextlib.AsyncExitStack()
         self.emit: Callable[[Event], None] = Channel(list(listeners))
         self._recorder: Recorder | None = None
         self._base = 0
+        self.probes = parts.target.probes(self)
+        self.primaries = Primaries(parts.env, parts.target, self.probes, self.now)
 
     def begin(self, phase: str, doing: str = "") -> None:
         """Tell listeners of a phase. `doing`: see `PhaseBegan`."""
@@ -104,6 +90,11 @@ class RunContext:
         """Record an event."""
         self.recorder.note(what, self.now(), error)
 
+    def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None:
+        """Record the audit of a transaction log."""
+        values = Values(self.spec.seed, self.spec.value_size)
+        self.recorder.note_log(values.in_history(log), digests, self.now())
+
     async def perform(self, f: str, value: Any) -> Op:
         """Have the nemesis perform an operation, and record it; return its completion."""
         invoke = Op(self.recorder.index, self.now(), "invoke", NEMESIS, f, value)
@@ -119,50 +110,3 @@ class RunContext:
         for key in keys:
             self.keys.setdefault(key)
         return keys
-
-    # --- questions to the servers
-
-    async def watch_clocks(self) -> None:
-        """Watch the clocks of servers that ran already, as nobody has checked them, until the run
-        ends."""
-        if isinstance(self.env, CanStart):
-            return
-        host = self.env.client_hosts[0]
-        open_to = partial(self.target.open_to, client_host=host, readonly=True)
-        self.clocks = Clocks(self.env.nodes, open_to, self.now)
-        await self.undo.enter_async_context(self.clocks.watched())
-
-    def watch_rivals(self) -> None:
-        """Ask each primary that is replaced whether it still serves, until the run ends."""
-        if isinstance(self.env, CanWatchPoints) and isinstance(self.target, MarksTakeovers):
-            self.rivals = Rivals(self.env, self.target, self.now)
-            self.undo.push_async_callback(self.rivals.stop)
-
-    async def ask_primary(
-        self,
-        shard: Shard,
-        ask: Callable[[RedisConnection], Awaitable[None]],
-        timeout_s: float = ASK_TIMEOUT_S,
-    ) -> None:
-        """Query the primary of a shard. Raises `EnvironmentFailed`."""
-        primary = shard.primary
-        if primary is None:
-            raise EnvironmentFailed("no node reports that it is the primary")
-        connection = self.target.open_to(primary, self.env.client_hosts[0])
-        try:
-            async with asyncio.timeout(timeout_s):
-                await connection.open()
-                await ask(connection)
-        except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-            raise EnvironmentFailed(f"{primary} could not be queried: {e}") from e
-        finally:
-            await connection.close()
-
-    async def with_primary(self, shard: Shard) -> Shard:
-        """Wait for a shard to have a primary; return it as it is then, or after a time-out."""
-        deadline = self.env.now() + int(ASK_TIMEOUT_S * 1e9)
-        while True:
-            now = self.target.topology().shard_named(shard.name) or shard
-            if now.primary is not None or self.env.now() > deadline:
-                return now
-            await asyncio.sleep(0.1)

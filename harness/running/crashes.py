@@ -57,7 +57,7 @@ def _of_process(
         unexpected = exit is not None and not exit.expected
         crashes = find_crashes(
             process, log, code=code, exited=unexpected, restarted=after is not None,
-            damage=run.target.damage,
+            damage=run.target.features.damage,
         )  # fmt: skip
         if unexpected:
             quote = next((each.quote for each in crashes if each.fatal), "")

@@ -38,8 +38,8 @@ async def drive(run: RunContext) -> None:
     apart = run.spec.client_processes
     run.begin("drive", "" if apart is None else f"running clients in {apart} processes")
     _begin_time(run)
-    await run.watch_clocks()
-    run.watch_rivals()
+    await run.probes.watch_clocks()
+    run.probes.watch_takeovers()
     limit = seconds(run.spec.time_limit_s)
     # Faults are healed in time also while clients still wait for an answer.
     faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_NS)

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+from collections import Counter
+
 import msgspec
 
 from harness.checkers.health.availability import USUAL_S
-from harness.environments.protocol import CanCutClients, CanPartition
-from harness.errors import EnvironmentFailed
+from harness.environments.protocol import CanCutClients, CanPartition, Environment
+from harness.errors import EnvironmentFailed, Unfinished
 from harness.generators import Generator, TimeLimit
 from harness.history.events import FaultBegan, Healed, Settled
 from harness.history.events import invoked as invocation_of
 from harness.history.record import PlannedFault
 from harness.nemesis.schedule import Planned
-from harness.redis.probes.recovery import await_recovery
 from harness.running.context import RunContext
 
 HEALINGS = 3  # attempts to undo a fault
+HEARTBEAT_S = 0.1
+MIN_STALL_NS = 50_000_000
 
 
 async def heal(run: RunContext) -> None:
@@ -55,12 +60,59 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     except EnvironmentFailed as e:
         return Settled(), str(e)
     most_s = run.spec.max_recovery_s or USUAL_S
-    settled, error = await await_recovery(run.target, run.env, began_at, most_s, run.tried)
+    settled, error = await await_recovery(run, began_at, most_s, run.tried)
     left = ", ".join(ended.fault for ended in run.nemesis.healing())
     if left and error is not None:
         settled = msgspec.structs.replace(settled, unfinished=True)
         error = f"{left} could not be healed, and {error}"
     return settled, error
+
+
+async def await_recovery(
+    run: RunContext, since: int, timeout_s: float, sent: Counter[str] | None = None
+) -> tuple[Settled, str | None]:
+    """Wait until the database has settled and, if it has the probe, accepts writes. Return how long
+    that took, and the error if it did not happen. `since`: when healing began, as `env.now`.
+    `sent`: see `Probes.await_writes`."""
+    stalls = _Stalls(run.env)
+    heartbeat = asyncio.create_task(stalls.watch())
+    error, unfinished = None, False
+    try:
+        await run.target.settle(timeout_s)
+        deadline = since + int(timeout_s * 1e9)
+        await run.probes.await_writes(deadline, Counter() if sent is None else sent)
+    except EnvironmentFailed as e:
+        error, unfinished = str(e), isinstance(e, Unfinished)
+    finally:
+        heartbeat.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await heartbeat
+    ms = round((run.env.now() - since) / 1e6)
+    settled = Settled(
+        ms=None if error else ms,
+        waited_ms=ms,
+        stalled_ms=round(stalls.total_ns / 1e6),
+        usual_ms=run.target.features.relinks_ms,
+        unfinished=unfinished,
+    )
+    return settled, error
+
+
+class _Stalls:
+    """Measures how long the harness was starved of CPU, which is not the database's fault."""
+
+    def __init__(self, env: Environment) -> None:
+        self._env = env
+        self.total_ns = 0
+
+    async def watch(self) -> None:
+        """Measure until cancelled. A simulation never stalls, and a periodic task would hide a
+        deadlock in it."""
+        while not self._env.simulated:
+            before = self._env.now()
+            await asyncio.sleep(HEARTBEAT_S)
+            late = self._env.now() - before - int(HEARTBEAT_S * 1e9)
+            self.total_ns += late if late > MIN_STALL_NS else 0
 
 
 def _never_begun(faults: Generator) -> list[tuple[int, PlannedFault]]:

@@ -14,7 +14,7 @@ import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping
 
-from harness.db import HasInvariants, Target
+from harness.db import Features
 from harness.environments.protocol import PassesOnLogs
 from harness.history.events import InvariantBroken
 from harness.running.context import RunContext
@@ -22,11 +22,11 @@ from harness.running.context import RunContext
 STAMP = r"(?:[\d.]+ \S+ )?"  # the time and the process, in logs of a simulation
 
 
-def broken_in(target: Target, logs: Mapping[str, str | None]) -> Iterator[InvariantBroken]:
+def broken_in(features: Features, logs: Mapping[str, str | None]) -> Iterator[InvariantBroken]:
     """Yield the invariants that processes found broken, by their logs."""
-    if not isinstance(target, HasInvariants):
+    if not features.broken_invariant:
         return
-    line = re.compile(f"^{STAMP}{re.escape(target.broken_invariant)}(.+)$", re.MULTILINE)
+    line = re.compile(f"^{STAMP}{re.escape(features.broken_invariant)}(.+)$", re.MULTILINE)
     for process, text in sorted(logs.items()):
         for sentence in line.findall(text or ""):
             yield InvariantBroken(process=process, what=sentence)
@@ -39,7 +39,7 @@ class EndedByInvariant:
     def __init__(self, run: RunContext) -> None:
         self.broken = False
         self._env = run.env
-        self._begins = run.target.broken_invariant if isinstance(run.target, HasInvariants) else ""
+        self._begins = run.target.features.broken_invariant
         self._task: asyncio.Task[object] | None = None
         self._cancelled_before = 0
         self._heard_before: Callable[[str, str], None] | None = None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from harness.db import Target, TellsLag
+from harness.db import Probes
 from harness.history.events import LagSeen
 
 TIMES_A_LINE = 100  # of the history
@@ -13,14 +13,13 @@ TIMES_A_LINE = 100  # of the history
 class Lag:
     """Keeps what changes."""
 
-    def __init__(self, target: Target) -> None:
-        self.target = target if isinstance(target, TellsLag) else None
+    def __init__(self, probes: Probes, unit: str) -> None:
+        self._probes, self._unit = probes, unit
         self._seen: list[tuple[int, Mapping[str, int]]] = []
 
     async def look(self, now: int) -> None:
         """Note how far the replicas are. `now`: nanoseconds since the clients began."""
-        if self.target is not None:
-            self._note(now, await self.target.lag())
+        self._note(now, await self._probes.lag())
 
     def end(self, now: int) -> None:
         """Note that nobody looks any more."""
@@ -33,11 +32,10 @@ class Lag:
     def events(self) -> Iterator[LagSeen]:
         """Yield what was seen, in lines of the history."""
         for start in range(0, len(self._seen), TIMES_A_LINE):
-            assert self.target is not None
             seen = self._seen[start : start + TIMES_A_LINE]
             nodes = sorted({node for _, behind in seen for node in behind})
             yield LagSeen(
-                unit=self.target.lag_unit,
+                unit=self._unit,
                 times=[time for time, _ in seen],
                 behind={node: [behind.get(node) for _, behind in seen] for node in nodes},
             )

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, get_type_hints
 
 import msgspec
 
-from harness.db import Disturbance, FailsOver, HasLease, WatchedBySentinels
+from harness.db import Disturbance
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
 from harness.history.migrations import check_known, upgraded
@@ -65,7 +65,7 @@ def draw_plan(
     faults = possible(spec.nemesis, named, system.target, system.env)
     if not faults:
         return Plan()
-    depends = depends_on | system.target.depends_on
+    depends = depends_on | system.target.features.depends_on
     harmful = [f for f in faults if f.traits.disturbs & depends]
     if not harmful:
         raise UsageError(
@@ -98,10 +98,11 @@ def _draw(
     strength = 100
     kinds = [*faults, *(f for f in faults if f.traits.often)] if shuffles else list(faults)
     lasts_ms = 0
-    if spec.interval_s is None and isinstance(system.target, HasLease):
-        lasts_ms = min(LEASES * system.target.lease_ms, limit_ms // 5)
-    elif spec.interval_s is None and isinstance(system.target, FailsOver):
-        lasts_ms = min(system.target.failover_ms, limit_ms // 3)
+    features = system.target.features
+    if spec.interval_s is None and features.lease_ms is not None:
+        lasts_ms = min(LEASES * features.lease_ms, limit_ms // 5)
+    elif spec.interval_s is None:
+        lasts_ms = min(features.failover_ms, limit_ms // 3)
     if shuffles and system.env.simulated:
         strength = rng.choice(STRENGTHS)
         if spec.interval_s is None:
@@ -145,7 +146,7 @@ def _draw(
 
 def _demotion_ms(spec: Spec, system: System[Any, Any], chosen: Sequence[Fault]) -> int:
     """Return for how long nothing happens after a cycle, beside the rest."""
-    stays = spec.application is not None and isinstance(system.target, WatchedBySentinels)
+    stays = spec.application is not None and bool(system.target.features.sentinels)
     cuts = any(isinstance(fault, Partition) for fault in chosen)
     return DEMOTED_MS if stays and cuts and spec.interval_s is None else 0
 
@@ -188,8 +189,8 @@ def _cycle(
         if isinstance(fault, Lasting):
             now += fault.injection_ms(arguments, system.target)
     until = now + max(lasts_ms, _about(interval_ms, chance.rng))
-    if isinstance(system.target, HasLease) and chance.rng.randrange(MEETING) == 0:
-        near = system.target.takeover_ms + chance.rng.randint(*NEAR_MS)
+    if system.target.features.lease_ms is not None and chance.rng.randrange(MEETING) == 0:
+        near = system.target.features.takeover_ms + chance.rng.randint(*NEAR_MS)
         until = now + max(LEAST_INTERVAL_MS, near)
     return [
         PlannedFault(

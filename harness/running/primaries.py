@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from harness.db import Target, TellsRoles
+from harness.db import Database, Probes
 from harness.environments.protocol import Environment
 from harness.history.events import NodeRole, RolesSeen, What
 from harness.history.events import Primaries as PrimariesSeen
@@ -22,13 +22,15 @@ UNSEEN = "?"  # stands for the primary of a shard that was not looked at yet
 class Primaries:
     """Keeps what changes. `now`: returns nanoseconds since the clients began."""
 
-    def __init__(self, env: Environment, target: Target, now: Callable[[], int]) -> None:
-        self._env, self._target, self._now = env, target, now
+    def __init__(
+        self, env: Environment, target: Database, probes: Probes, now: Callable[[], int]
+    ) -> None:
+        self._env, self._target, self._probes, self._now = env, target, probes, now
         self._primaries: dict[str, str | None] = {}  # by shard, as clients are routed now
         self._changes: list[tuple[int, str, str | None]] = []  # of them, with their times
         self._said: dict[str, NodeRole] = {}  # what nodes last said of themselves,
         self._roles: list[NodeRole] = []  # and when it changed
-        self._lag = Lag(target)
+        self._lag = Lag(probes, target.features.lag_unit)
         self._sampling: asyncio.Task[None] | None = None
         self._heard = 0  # when something was written last
 
@@ -77,9 +79,9 @@ class Primaries:
 
     async def _ask_roles(self, now: int) -> None:
         # In a simulation more requests would make another run of the same seed.
-        if not self._env.simulated and isinstance(self._target, TellsRoles):
+        if not self._env.simulated:
             self.see()  # servers also elect while nothing is written to the history
-            for each in await self._target.roles():
+            for each in await self._probes.roles():
                 if each != self._said.get(each.node):
                     self._said[each.node] = each
                     self._roles.append(msgspec.structs.replace(each, since=now))

@@ -6,14 +6,6 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from harness.db import (
-    HasInvariants,
-    MakesPromises,
-    SuggestsOptions,
-    TellsSettings,
-    Volatile,
-    WaitsToFailOver,
-)
 from harness.history.record import Asked, Found, Promise, RunRecord
 from harness.inputs.suggestions import options_of
 from harness.running.assembly import key_prefix
@@ -25,8 +17,8 @@ def record_of(run: RunContext, *, started: bool = False) -> RunRecord:
     """Return the content of test.json, as far as it is known by now. `started`: whether the servers
     have."""
     spec, plan, target = run.spec, run.parts.plan, run.target
-    remedies = list(target.remedies(plan.kinds)) if isinstance(target, SuggestsOptions) else []
-    sooner = target.sooner if isinstance(target, WaitsToFailOver) else ""
+    remedies = list(target.remedies(plan.kinds))
+    sooner = target.features.sooner
     weakness = volatile(run)
     return RunRecord(
         spec=spec,
@@ -69,20 +61,19 @@ def _asked(run: RunContext) -> Asked:
     drawn = run.parts.plan.operations is None  # else there are as many of each kind as there are
     return Asked(
         classes={name: _class(each) for name, each in parts.items()},
-        promises=sorted(run.target.promises),
+        promises=sorted(run.target.features.promises),
         minimum=dict(run.workload.minimum) if drawn else {},
         harms={fault.name: fault.traits.harms for fault in run.faults},
         claims=list(run.workload.claims()),
-        invariants=isinstance(run.target, HasInvariants),
+        invariants=bool(run.target.features.broken_invariant),
         under=_promises(run),
         protocol=run.parts.protocol,
+        unchecked=run.probes.unchecked(),
     )
 
 
 def _promises(run: RunContext) -> dict[str, Promise]:
     target = run.target
-    if not isinstance(target, MakesPromises):
-        return {}
     found = {f.name: target.promise_under(f.name, f.traits.known_to_disturb) for f in run.faults}
     return {name: promise for name, promise in found.items() if promise is not None}
 
@@ -93,19 +84,19 @@ def _class(made: object) -> str:
 
 def _found(run: RunContext) -> Found:
     target = run.target
-    settings = target.found_settings if isinstance(target, TellsSettings) else {}
+    settings = target.features.found_settings
     shards = list(target.topology().shards)
     return Found(shards=shards, settings={node: dict(its) for node, its in settings.items()})
 
 
 def volatile(run: RunContext) -> str | None:
     """Return why the target may lose data when its processes are killed, if faults do that."""
-    target = run.target
     ends = any(fault.traits.ends_processes for fault in run.faults)
     synced = run.concern is not None and run.concern.local  # clients wait until the disk has it
-    return target.volatile if ends and not synced and isinstance(target, Volatile) else None
+    return run.target.features.volatile if ends and not synced else None
 
 
 def _compares(run: RunContext) -> bool:
     replicated = any(len(shard.nodes) > 1 for shard in run.target.topology().shards)
-    return replicated and not isinstance(run.workload, Scripted)
+    offered = "compare_replicas" not in run.probes.unchecked()
+    return replicated and offered and not isinstance(run.workload, Scripted)

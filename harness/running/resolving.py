@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from harness.client import WriteConcern
-from harness.db import LeavesToSentinels, StartedByCommand
+from harness.db import Database, features_of
 from harness.environments.nodes import node_names
 from harness.errors import UsageError
 from harness.history.record import Asked, PlannedFault, RunRecord, TargetInfo
@@ -56,9 +56,10 @@ class Resolved:
 
     def watched(self) -> Resolved:
         """Return the same for servers that Sentinels watch: these have no other operator."""
-        if not isinstance(self.target, LeavesToSentinels):
+        name = features_of(self.target).by_sentinels
+        if name is None:
             return self
-        spec = msgspec.structs.replace(self.spec, target=self.target.by_sentinels)
+        spec = msgspec.structs.replace(self.spec, target=name)
         return replace(self, spec=spec, target=_target(spec, load(TARGETS, spec.target)))
 
 
@@ -69,7 +70,7 @@ def resolved(spec: Spec) -> Spec:
 
 
 def _whole(spec: Spec, target: Any, environment: Any) -> Spec:
-    usual = getattr(target, "usual_nodes", None)
+    usual = features_of(target).usual_nodes
     if usual and spec.nodes is None and not spec.addresses and naming(spec.place) is None:
         spec = msgspec.structs.replace(spec, nodes=usual)
     draws = environment.simulated and spec.nemesis == ALL and spec.world is None
@@ -130,7 +131,8 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
 
 def _target(spec: Spec, kind: Any) -> Any:
     """Return the class of the target, given the one that the spec names. Raises `UsageError`."""
-    bugs = getattr(kind, "bugs", {})
+    features = features_of(kind)
+    bugs = features.bugs
     if spec.bug is not None and not bugs:
         raise UsageError(
             f"--bug: target {spec.target} has no deliberate bugs; `harness list` shows the "
@@ -143,15 +145,15 @@ def _target(spec: Spec, kind: Any) -> Any:
         )
     if spec.program is None:
         return kind
-    if not isinstance(kind, StartedByCommand):
+    if features.by_command is None:
         raise UsageError(f"--command cannot be used with target {spec.target}; remove --target")
-    return kind.by_command
+    return features.by_command
 
 
-def _protocol(spec: Spec, target: Any) -> str:
+def _protocol(spec: Spec, target: type[Database]) -> str:
     """Return the protocol whose plug-in performs the operations of a run, or "" if the target has
     a `Client` for the workload. Raises `UsageError` if neither applies."""
-    clients, protocol = getattr(target, "clients", {}), getattr(target, "protocol", "redis")
+    clients, protocol = target.clients, target.protocol
     if spec.driver is not None and protocol:
         return protocol
     kind = load(WORKLOADS, spec.workload)
@@ -230,8 +232,7 @@ def promises_of(record: RunRecord) -> frozenset[str]:
     asked = record.asked
     if asked is not None and asked.promises is not None:
         return frozenset(asked.promises)
-    promises: frozenset[str] = load(TARGETS, record.spec.target).promises
-    return promises
+    return features_of(load(TARGETS, record.spec.target)).promises
 
 
 def whole(record: RunRecord) -> RunRecord:
@@ -276,7 +277,7 @@ def make_workload(
     `WorkloadOptions`. `promises` and `protocol` default to those of the target's class.
     `kind`: the class, if it has been resolved."""
     if promises is None:
-        promises = load(TARGETS, spec.target).promises
+        promises = features_of(load(TARGETS, spec.target)).promises
     if protocol is None:
         protocol = _protocol(spec, load(TARGETS, spec.target))
     made: Workload = (kind or _workload(spec, protocol))(

@@ -65,9 +65,9 @@ async def prepare(run: RunContext) -> None:
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards are of one version
     if isinstance(workload, Prepared):
-        await run.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
+        await run.probes.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
     if run.concern is not None:
-        await run.ask_primary(shard, run.concern.refuse_unknown, PREPARE_TIMEOUT_S)
+        await run.probes.ask_primary(shard, run.concern.refuse_unknown, PREPARE_TIMEOUT_S)
 
 
 async def connect(run: RunContext) -> None:

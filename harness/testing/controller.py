@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from harness.db import FailsOver
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.events import FaultBegan, FaultEnded, invoked, was_skipped
@@ -169,7 +168,7 @@ class Attended:
     ) -> tuple[Fault, Arguments]:
         """Return a fault and its arguments. If it needs a primary, wait for the next one."""
         target = self._run.target
-        wait_s = ELECTION_S + (target.failover_ms / 1000 if isinstance(target, FailsOver) else 0)
+        wait_s = ELECTION_S + target.features.failover_ms / 1000
         deadline = asyncio.get_running_loop().time() + wait_s
         while True:
             rng = stream(self._run.spec.seed, f"own/{number}")

@@ -32,9 +32,9 @@ from harness import pipeline
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
-from harness.redis.probes.recovery import await_recovery
 from harness.results import plan_run
 from harness.running.context import RunContext
+from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
 from harness.testing.controller import Attended
 from harness.testing.http_api import application
@@ -109,7 +109,7 @@ class Keeper:
     async def _attend(self, run: RunContext) -> None:
         """Do what is asked for by requests, until that is the end."""
         run.begin("attend", "waiting for the database to accept writes")
-        _, error = await await_recovery(run.target, run.env, run.env.now(), READY_S)
+        _, error = await await_recovery(run, run.env.now(), READY_S)
         if error is not None:
             raise Unreachable(error)
         with (run.folder.path / "logs" / "harness.log").open("ab") as log:

@@ -14,7 +14,7 @@ from harness.checkers.durability.ledger import Effect, Traced
 from harness.checkers.durability.log_audit import LogAudit
 from harness.checkers.verdict import Checker
 from harness.client import WriteConcern
-from harness.db import Disturbance, Target
+from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment
 from harness.generators import (
     AnyOf,
@@ -193,7 +193,7 @@ class ScriptContext:
     run folder, for files of the script's own."""
 
     env: Environment
-    target: Target
+    target: Database
     recorder: Recorder
     now: Callable[[], int]
     folder: Path | None = None

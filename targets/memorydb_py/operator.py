@@ -11,9 +11,10 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from harness.environments.protocol import CanKill, Environment
+from harness.environments.protocol import CanKill
 from harness.errors import EnvironmentFailed
 from harness.redis.client.replies import role as role_name
+from harness.redis.database import RedisDatabase
 from targets.control import ControlPath
 from targets.memorydb_py.audit.auditor import Auditor
 from targets.memorydb_py.deployment import Attachment, Deployment
@@ -29,11 +30,10 @@ FOUND_NS = 5 * 10**9  # how long a new shard may be without a primary
 FORGET_NS = 10**9  # how long a node may be connected after its end
 
 
-class OperatorCommands:
+class OperatorCommands(RedisDatabase):
     """The commands of an operator, as a base class of the target: the harness looks for them among
     its methods."""
 
-    env: Environment
     control: ControlPath
     shards: Shards
     deployment: Deployment | Attachment

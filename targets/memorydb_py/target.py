@@ -18,9 +18,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from harness.db import Digests, Disturbance, LogEntry, Promise, TargetInfo, TargetOptions
+from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import Digests, LogEntry
+from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import RedisConnection
 from harness.topology import Topology, parted
@@ -87,9 +89,9 @@ class MemoryDB(OperatorCommands):
             raise UsageError(
                 "--binary cannot be used with target memorydb, which is built into the harness"
             )
-        self.env = env
+        options = _with_password(options, env)
+        super().__init__(env, options)
         self.starter = env if isinstance(env, CanStart) else None  # None: the processes already run
-        self.options = options = _with_password(options, env)
         self.parts = copy.copy(self.parts)  # of this run alone: it has a secret
         self._planted = Planted(BUGS, options.bug, simulated=env.simulated)
         self.control = ControlPath(env, options.credentials, keep=True)

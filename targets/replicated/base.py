@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from harness.db import Disturbance, NodeRole, TargetOptions
+from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import NodeRole
 from harness.redis.client import RedisConnection
+from harness.redis.database import RedisDatabase
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, fields
 from targets.replicated.attached import AttachedServers
@@ -20,11 +22,9 @@ from targets.replicated.replication_state import KnownTopology, lag_bytes, repli
 START_TIMEOUT_S = 20.0
 
 
-class ReplicatedDatabase:
+class ReplicatedDatabase(RedisDatabase):
     """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
 
-    name: str
-    version = "unknown"
     promises: frozenset[str] = frozenset()
     depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
     alarms: Sequence[str] = ()
@@ -37,8 +37,7 @@ class ReplicatedDatabase:
     elects = False  # whether servers replace a primary by themselves
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
-        self.env = env
-        self.options = options
+        super().__init__(env, options)
         self.starter = env if isinstance(env, CanStart) else None  # None: the servers already run
         self.control = ControlPath(env, options.credentials)
         self._known = KnownTopology(Topology(self.shards()))
@@ -51,7 +50,7 @@ class ReplicatedDatabase:
 
     def spec(self, node: str) -> ProcessSpec:
         """Return how to start a node now: as its shard's primary, or as a replica of that."""
-        raise NotImplementedError
+        return self.process(node)
 
     def shards(self) -> Sequence[Shard]:
         """Return the shards, without primaries; the first node of each begins as the primary."""

@@ -17,9 +17,10 @@ import shutil
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
-from harness.db import TargetInfo, TargetOptions
+from harness.db import TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
+from harness.history.record import TargetInfo
 from harness.inputs.addresses import shown
 from targets.replicated.base import START_TIMEOUT_S
 from targets.replicated.durability import ask_settings, weakness_of_nodes

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness.db import Evicted
 from harness.errors import EnvironmentFailed
+from harness.history.events import Evicted
 from targets.control import ControlPath, fields
 
 

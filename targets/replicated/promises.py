@@ -8,7 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.db import Disturbance, Hunting, Promise, Trial, Weakness
+from harness.db import Disturbance
+from harness.history.record import Promise
+from harness.hunting import Hunting, Trial, Weakness
 
 _SYNCED: Final = Promise(
     "with appendfsync always, no acknowledged write is lost; with everysec, about one second of "

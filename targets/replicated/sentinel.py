@@ -20,7 +20,7 @@ from typing import Any
 import redis.exceptions as rx
 from msgspec import structs
 
-from harness.db import NodeRole, TargetOptions
+from harness.db import TargetOptions
 from harness.environments.protocol import (
     CanAnnounce,
     CanRevive,
@@ -30,6 +30,7 @@ from harness.environments.protocol import (
     ReachesOthers,
 )
 from harness.errors import EnvironmentFailed, NotDone, UsageError
+from harness.history.events import NodeRole
 from harness.host import Address
 from harness.inputs.suggestions import Suggestion
 from harness.inputs.typed import seconds

@@ -18,9 +18,11 @@ from functools import partial
 from pathlib import Path, PurePath
 from typing import Any
 
-from harness.db import Evicted, TargetInfo, TargetOptions
+from harness.db import TargetOptions
 from harness.environments.protocol import Environment, KnowsVersions, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import Evicted
+from harness.history.record import TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion

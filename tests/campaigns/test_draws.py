@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from harness.campaigns.hunt.generator import SpecGenerator
-from harness.db import hunting_of
 from harness.errors import UsageError
+from harness.hunting import hunting_of
 from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.assembly import assemble

@@ -15,8 +15,8 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.groups import _marker, _regression_test
 from harness.cli import hunt
 from harness.cli.commands import run_command
-from harness.db import hunting_of
 from harness.formats.folders import histories
+from harness.hunting import hunting_of
 from harness.results import Run
 from harness.spec import Spec
 

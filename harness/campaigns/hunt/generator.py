@@ -23,8 +23,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from harness.campaigns.hunt.guidance import Corpus
-from harness.db import Hunting, Pace, Trial, hunting_of
 from harness.errors import UsageError
+from harness.hunting import Hunting, Pace, Trial, hunting_of
 from harness.nemesis import catalogue
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault

@@ -11,12 +11,12 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
-from harness.db import hunting_of
 from harness.errors import HarnessError, UsageError
 from harness.history.events import Compared, Digests
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.sentences import counted
+from harness.hunting import hunting_of
 from harness.judging.violations import Violation, violations
 from harness.pipeline import Judged
 from harness.results import Run

@@ -14,9 +14,9 @@ from typing import Any
 
 import redis.exceptions as rx
 
-from harness.db import HasLog, Target
 from harness.environments.protocol import CanPartition
 from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.database import RedisDatabase
 from harness.redis.demo.script import POLL_S, Script, held_bytes
 from harness.redis.demo.story import KEY, Client, Story
 from harness.workloads.base import ScriptContext
@@ -30,14 +30,14 @@ class NoLostRead(Script):
     async def steps(self, stage: ScriptContext, story: Story) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanPartition)
-        assert isinstance(target, HasLog)
+        assert isinstance(target, RedisDatabase)
         (primary,) = target.topology().primaries
         a, b = await story.connect("A", primary), await story.connect("B", primary)
         observer = (await story.connect("C", primary, any_role=True)).connection
         if await _write(story, a, 1):
             story.remark(a, "committed to the log")
 
-        azs = frozenset(target.azs)
+        azs = frozenset(target.features.azs)
         story.began("partition-log", kind=f"{primary} from the log")
         await env.network.apply({primary: azs} | {az: frozenset({primary}) for az in azs})
         story.announce("Partition", "the primary cannot reach the log")
@@ -75,7 +75,7 @@ async def _until_held(observer: RedisConnection, replies: int, task: asyncio.Tas
         await asyncio.sleep(POLL_S)
 
 
-async def _successor(target: Target, replicas: list[str]) -> str:
+async def _successor(target: RedisDatabase, replicas: list[str]) -> str:
     """Wait until one of the replicas is the primary, and return it."""
     while True:
         for node in replicas:

@@ -13,10 +13,10 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.replication.replica_reads import Converged, GrowingPrefixes, Staleness
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
-from harness.db import HasLog, TellsLag
 from harness.environments.protocol import CanPartition
 from harness.history.events import FinalBegan, Healed
 from harness.models.list_append import ListAppend
+from harness.redis.database import RedisDatabase
 from harness.redis.demo.script import POLL_S, Script, held_bytes
 from harness.redis.demo.story import Client, Story
 from harness.redis.demo.transcript import STALE
@@ -42,8 +42,7 @@ class StaleReplica(Script):
     async def steps(self, stage: ScriptContext, story: Story) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanPartition)
-        assert isinstance(target, HasLog)
-        assert isinstance(target, TellsLag)
+        assert isinstance(target, RedisDatabase)
         (primary,) = target.topology().primaries
         replicas = [node for node in env.nodes if node != primary]
         replica = replicas[-1]
@@ -55,7 +54,7 @@ class StaleReplica(Script):
         await _read(story, b)
         await _read(story, c, "replica")
 
-        azs = frozenset(target.azs)
+        azs = frozenset(target.features.azs)
         story.began("partition-log", kind=f"{replica} from the log")
         await env.network.apply({replica: azs} | {az: frozenset({replica}) for az in azs})
         story.announce("Partition", "a replica cannot reach the log")
@@ -101,7 +100,7 @@ async def _read(story: Story, client: Client, role: str | None = None) -> list[i
     return values
 
 
-async def _until_caught_up(target: TellsLag, replicas: list[str]) -> None:
+async def _until_caught_up(target: RedisDatabase, replicas: list[str]) -> None:
     """Wait until each replica has been seen with all the entries of the primary."""
     behind = set(replicas)
     while behind:

@@ -13,6 +13,7 @@ import redis.exceptions as rx
 from harness.history.events import FaultBegan, FaultEnded, What
 from harness.history.operations import NO_REPLY, Op, OpType
 from harness.redis.client import RedisConnection
+from harness.redis.database import RedisDatabase
 from harness.redis.demo.transcript import CLOSED, Command, Notice, Transcript
 from harness.workloads.base import ScriptContext
 
@@ -43,7 +44,9 @@ class Story:
 
     async def connect(self, name: str, node: str, *, any_role: bool = False) -> Client:
         host = "c1" if name == "A" else "c2"
-        client = Client(name, node, self._stage.target.open_to(node, host, readonly=any_role),
+        target = self._stage.target
+        assert isinstance(target, RedisDatabase)
+        client = Client(name, node, target.open_to(node, host, readonly=any_role),
                         any_role)  # fmt: skip
         self._clients.append(client)
         await client.connection.open()

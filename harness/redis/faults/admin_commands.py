@@ -16,7 +16,7 @@ from typing import Annotated, Any, Literal, TypedDict
 import redis.exceptions as rx
 from msgspec import Meta
 
-from harness.db import HandsOver, TakesCommands, Target
+from harness.db import HandsOver, Target
 from harness.environments.protocol import CanStart, Environment, Guarded
 from harness.errors import EnvironmentFailed
 from harness.host import Address
@@ -37,6 +37,7 @@ from harness.nemesis.restart import Done
 from harness.nemesis.system import System
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.tls import tls_arguments
+from harness.redis.database import TakesCommands
 from harness.topology import Shard
 
 ASKED = (TakesCommands, "does not accept administrative commands from the harness")

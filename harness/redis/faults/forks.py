@@ -14,7 +14,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from harness.db import TakesCommands, Target
+from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -23,6 +23,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skip
 from harness.nemesis.restart import Done
 from harness.nemesis.system import System
 from harness.nemesis.upgrade import STARTS
+from harness.redis.database import TakesCommands
 from harness.redis.faults.admin_commands import ASKED, asked
 
 DELAY = "rdb-key-save-delay"

@@ -1,6 +1,4 @@
-"""What the nodes are asked when the faults are over, and what is asked of them all the time.
+"""Queries that inspect Redis servers outside the workload; `RedisProbes` calls most of them.
 
-`recovery` waits until they serve again, `gone` says who is meant to be away, `copies` and `streams`
-compare what they hold, `owners` which slots they think to own, `clocks` how their clocks go. Each
-returns an event for the history and judges nothing.
+Each probe returns an event for the history. The checkers decide what it means.
 """

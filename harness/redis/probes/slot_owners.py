@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from abc import abstractmethod
 from collections.abc import Callable, Sequence
 
-from harness.db import MovesByHand, MovesSlots
+from harness.db import MovesSlots
 from harness.errors import EnvironmentFailed
 from harness.history.events import SlotsSeen
 from harness.topology import SLOTS
@@ -16,6 +17,14 @@ BY_HAND_S = 90.0  # for moves that the harness itself makes, perhaps on a busy m
 LOOK_EVERY_S = 0.2
 TOLD_MAX = 2400  # characters, of all nodes together
 ASKED = 200  # slots at most that are looked for keys
+
+
+class MovesByHand(MovesSlots):
+    """Slot migration that the harness performs itself, command by command."""
+
+    @abstractmethod
+    def unfinished_moves(self) -> list[str]:
+        """Describe the migrations that the harness still drives, except those that nodes reject."""
 
 
 async def owners(

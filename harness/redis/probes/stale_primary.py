@@ -16,10 +16,10 @@ from typing import Final
 
 import redis.exceptions as rx
 
-from harness.db import MarksTakeovers
+from harness.db import Database
 from harness.environments.protocol import CanWatchPoints
 from harness.history.events import Rival, RivalsSeen
-from harness.redis.client import ConnectFailed
+from harness.redis.client import ConnectFailed, RedisConnection
 from harness.topology import Shard, slot_of
 
 TOLD_MAX: Final = 5
@@ -37,8 +37,15 @@ AGAIN: Final[Sequence[tuple[float, Sequence[Sequence[str]]]]] = (
 class Rivals:
     """Watches the takeovers of a run. `now`: returns nanoseconds since the clients began."""
 
-    def __init__(self, env: CanWatchPoints, target: MarksTakeovers, now: Callable[[], int]) -> None:
-        self._env, self._target, self._now = env, target, now
+    def __init__(
+        self,
+        env: CanWatchPoints,
+        target: Database,
+        open_to: Callable[[str], RedisConnection],
+        now: Callable[[], int],
+    ) -> None:
+        self._env, self._target, self._open_to, self._now = env, target, open_to, now
+        self._point = target.features.takeover_point
         self._serving = {shard.name: shard.primary for shard in target.topology().shards}
         self._asking: dict[str, asyncio.Task[None]] = {}  # by the old primary
         self._asked = 0
@@ -60,7 +67,7 @@ class Rivals:
 
     async def _watch(self) -> None:
         while True:
-            new, _ = await self._env.next_point(lambda _: True, self._target.takeover_point)
+            new, _ = await self._env.next_point(lambda _: True, self._point)
             shard = self._target.topology().of_node(new)
             old = None if shard is None else self._serving.get(shard.name)
             for node in (new, old):  # the new one may serve now
@@ -86,7 +93,7 @@ class Rivals:
 
     async def _serves(self, node: str, commands: Sequence[Sequence[str]], key: str) -> bool:
         """Return whether a node answers a read that only a primary may answer."""
-        connection = self._target.open_to(node, self._env.client_hosts[0])
+        connection = self._open_to(node)
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await connection.open()

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from harness.db import Digests, LogEntry
 from harness.errors import EnvironmentFailed, reason
+from harness.history.events import Digests, LogEntry
 from targets.engine.protocol import Engine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.audit.collector import Collector

@@ -14,7 +14,7 @@ import random
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from harness.db import DifferentKey
+from harness.history.events import DifferentKey
 from harness.redis.resp import Command, Error, number_text
 from targets.engine.protocol import NEVER_MS, Context, Outcome
 from targets.memorydb_py.audit.reconstruction import AuditableEngine

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.db import DifferentKey, Digests
+from harness.history.events import DifferentKey, Digests
 from targets.memorydb_py.audit.collector import Collector
 from targets.memorydb_py.audit.reconstruction import AuditableEngine, Replayed
 

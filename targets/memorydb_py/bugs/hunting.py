@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.db import Hunting, Pace, Trial
+from harness.hunting import Hunting, Pace, Trial
 
 TWO, THREE = {"shards": "2"}, {"shards": "3"}
 OFTEN, NEVER = {"snapshots": "15"}, {"snapshots": "0"}

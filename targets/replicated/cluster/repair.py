@@ -12,9 +12,9 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
-from harness.db import SlotsRepaired
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
+from harness.history.events import SlotsRepaired
 from harness.topology import SLOTS, Topology
 from targets.control import ControlPath
 from targets.replicated.cluster.moves import Moves

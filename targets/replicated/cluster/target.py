@@ -18,10 +18,11 @@ from typing import Any
 
 from msgspec import structs
 
-from harness.db import NodeRole, SlotsRepaired, TargetOptions
+from harness.db import TargetOptions
 from harness.environments.nodes import link_on
 from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment, HasNamedPorts
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.events import NodeRole, SlotsRepaired
 from harness.host import Address
 from harness.inputs.addresses import shown
 from harness.inputs.suggestions import Suggestion

@@ -5,10 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Mapping, Sequence
 
-from harness.db import Hunting, TargetInfo, TargetOptions, Trial, Weakness
+from harness.db import TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
+from harness.history.record import TargetInfo
 from harness.host import Host
+from harness.hunting import Hunting, Trial, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
 from targets.bugs import Planted

@@ -51,7 +51,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     and has what they said at the end, however that comes."""
     run.owns_keys = False
     begin_time(run)
-    await run.watch_clocks()
+    await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
     if ahead_ms is None:  # they have the clock of this machine
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
@@ -108,7 +108,7 @@ async def _clock_ahead_ms(run: RunContext) -> float | None:
         _, ahead = min(answers)
 
     with contextlib.suppress(EnvironmentFailed):
-        await run.ask_primary(run.target.topology().shards[0], ask)
+        await run.probes.ask_primary(run.target.topology().shards[0], ask)
     return ahead
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from harness.db import MovesSlots, Target, TargetOptions, WatchedBySentinels
+from harness.db import Database, MovesSlots, TargetOptions
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.environments.trust_files import BUNDLE, CA
 from harness.errors import UsageError
@@ -37,7 +37,7 @@ def users_environment() -> dict[str, str]:
 
 
 def variables(
-    env: ServesApplications, target: Target, asked: Mapping[str, str] | None = None
+    env: ServesApplications, target: Database, asked: Mapping[str, str] | None = None
 ) -> dict[str, str]:
     """Return the variables for an application, with their values now. `asked`: more of them, whose
     values name these in braces, as in `redis://{host}:{port}/1`. Raises `UsageError`."""
@@ -54,9 +54,9 @@ def variables(
         found["REDIS_USERNAME"] = credentials.username
     if credentials.password:
         found["REDIS_PASSWORD"] = credentials.password
-    if isinstance(target, WatchedBySentinels):
-        found["REDIS_SENTINELS"] = _listed(env, target.sentinels)
-        found["REDIS_SENTINEL_MASTER"] = target.watched_as
+    if sentinels := target.features.sentinels:
+        found["REDIS_SENTINELS"] = _listed(env, sentinels)
+        found["REDIS_SENTINEL_MASTER"] = getattr(target, "watched_as", "")
     elif isinstance(target, MovesSlots):
         found["REDIS_CLUSTER_NODES"] = _listed(env, nodes)
     if env.trusted is not None:
@@ -65,16 +65,16 @@ def variables(
     return found | {name: _filled(name, text, found) for name, text in (asked or {}).items()}
 
 
-def credentials_of(target: Target) -> Credentials:
+def credentials_of(target: Database) -> Credentials:
     """Return how clients log in to the servers of a target, which may have made a password."""
     options = getattr(target, "options", None)
     return options.credentials if isinstance(options, TargetOptions) else Credentials()
 
 
-def has_one_address(target: Target) -> bool:
+def has_one_address(target: Database) -> bool:
     """Return whether applications reach the primary at one address, wherever it is: where nobody
     tells them who it is."""
-    return not isinstance(target, WatchedBySentinels | MovesSlots)
+    return not target.features.sentinels and not isinstance(target, MovesSlots)
 
 
 def _url(address: Address, credentials: Credentials, *, tls: bool) -> str:

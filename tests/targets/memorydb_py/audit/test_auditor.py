@@ -10,11 +10,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.db import Digests, TargetOptions
+from harness.db import TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.errors import EnvironmentFailed
+from harness.history.events import Digests
 from harness.history.files import LINE_BYTES_MAX
 from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries

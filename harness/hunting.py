@@ -1,0 +1,116 @@
+"""How `harness hunt` and `harness selftest` fuzz a target: its class attribute `hunting`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from harness.db import features_of
+from harness.registry import load
+
+
+class Trial(msgspec.Struct, frozen=True, kw_only=True):
+    """A combination of faults and settings that a hunt tries more often than random ones.
+
+    Attributes:
+        nemesis: Faults to inject, in the syntax of --nemesis.
+        nodes: The number of nodes, if the faults require a particular one.
+        options: Target options, in addition to `Hunting.options`.
+        broken: Checks that the target fails by design under these faults.
+        workloads: The workloads that suit these faults best; a hunt starts with each of them.
+        paced: Fields of the `Spec` of a short run; see `Pace`.
+        bounds: Fields of the `Spec`, such as `max_unavailable_s`, that state a guarantee for
+            exactly these faults and settings. Nothing else is randomized in such a trial.
+        storm: As --storm.
+    """
+
+    nemesis: str
+    nodes: int | None = None
+    options: Mapping[str, str] = {}
+    broken: frozenset[str] = frozenset()
+    workloads: Sequence[str] = ()
+    paced: Mapping[str, Any] = {}
+    bounds: Mapping[str, Any] = {}
+    storm: bool = False
+
+
+class Pace(msgspec.Struct, frozen=True, kw_only=True):
+    """Settings with which a simulated target completes a fault cycle in about a second.
+
+    Attributes:
+        interval_s: The time between the steps of a cycle; long enough for a failover.
+        options: Target options with which it recovers that quickly.
+    """
+
+    interval_s: float
+    options: Mapping[str, str] = {}
+
+
+class Weakness(msgspec.Struct, frozen=True, kw_only=True):
+    """Faults under which a target fails checks by design.
+
+    Attributes:
+        faults: The weakness applies under any of these.
+        keeps: The checks that must pass even so.
+        unless: Target options that remove the weakness if all of them are set.
+    """
+
+    faults: frozenset[str]
+    keeps: frozenset[str]
+    unless: Mapping[str, str] = {}
+
+
+class Hunting(msgspec.Struct, frozen=True, kw_only=True):
+    """The search space of a hunt for one target.
+
+    Attributes:
+        workloads: The workloads to run first.
+        trials: The fault combinations that are chosen most often.
+        first: With how many of the trials each workload starts.
+        pace: Set if simulated runs may be short.
+        options: Target options for all runs. Fast recovery leaves time for more faults.
+        domains: Alternative values to try, by target option.
+        settings: Values to try instead of the usual ones, by field of the `Spec`.
+        lacks: The workloads whose commands the target does not support.
+        weaknesses: The expected failures, by fault.
+    """
+
+    workloads: Sequence[str] = ()
+    trials: Sequence[Trial] = ()
+    first: int = 1
+    pace: Pace | None = None
+    options: Mapping[str, str] = {}
+    domains: Mapping[str, Sequence[str]] = {}
+    settings: Mapping[str, Sequence[Any]] = {}
+    lacks: frozenset[str] = frozenset()
+    weaknesses: Sequence[Weakness] = ()
+
+    def breaks(self, claim: str, faults: Collection[str], options: Mapping[str, str]) -> bool:
+        """Return whether the target fails a check by design. No weakness covers a crash.
+
+        `faults` are the kinds in the run's plan, plus `failover` if the servers replaced a primary
+        automatically. `options` are the run's target options.
+        """
+        return claim != "crashes" and any(
+            claim not in weak.keeps
+            and not weak.faults.isdisjoint(faults)
+            and not (weak.unless and weak.unless.items() <= options.items())
+            for weak in self.weaknesses
+        )
+
+
+def bugs_of(target: str) -> Mapping[str, str]:
+    """Return the descriptions of a target's deliberate bugs, by name. Raises `UsageError`."""
+    return features_of(load("harness.targets", target)).bugs
+
+
+def hunting_of(target: str, program: str | None = None) -> Hunting:
+    """Return the `hunting` attribute of a target's class, or the default. `program`: the value of
+    --command, whose server has its own options and weaknesses. Raises `UsageError`."""
+    kind = load("harness.targets", target)
+    if program is not None:
+        kind = features_of(kind).by_command or kind
+    found: Hunting = getattr(kind, "hunting", Hunting())
+    return found

@@ -1,0 +1,277 @@
+"""The base class of databases that speak Redis' protocol, and their probes."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import re
+from abc import abstractmethod
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+import redis.exceptions as rx
+
+from harness.db import Database, Features, MovesSlots, Operations, ProbeContext, Probes
+from harness.environments.protocol import CanRevive, CanStart, CanWatchPoints
+from harness.errors import EnvironmentFailed
+from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
+from harness.history.sentences import counted
+from harness.redis.client import ConnectFailed, Guiding, RedisConnection
+from harness.redis.probes.clocks import Clocks
+from harness.redis.probes.recovery import await_write
+from harness.redis.probes.replica_data import compare
+from harness.redis.probes.routes import routes
+from harness.redis.probes.slot_owners import owners
+from harness.redis.probes.stale_primary import Rivals
+from harness.topology import Shard, slot_of
+
+ASK_TIMEOUT_S: Final = 5.0
+INFO_TIMEOUT_S: Final = 0.5
+CONNECT_ATTEMPTS, CONNECT_PAUSE_S = 3, 0.5
+UNLINK_BATCH: Final = 500
+
+
+class _FeaturesFromAttributes:
+    """Builds `Features` from the attributes of the same names, of an instance or of a class."""
+
+    def __get__(self, database: object, kind: type) -> Features:
+        source = kind if database is None else database
+        found = {f.name: getattr(source, f.name, None) for f in dataclasses.fields(Features)}
+        known: dict[str, Any] = {
+            name: value
+            for name, value in found.items()
+            if value is not None and not isinstance(value, property)
+        }
+        return Features(**known)
+
+
+class RedisDatabase(Database):
+    """A database that speaks RESP. It supports all workloads, and needs no `clients`.
+
+    Redis targets form a class hierarchy in which each class changes a few features, some of them
+    only once it has started. So each feature is an attribute or a property named after its field
+    of `Features`, such as `lease_ms`.
+    """
+
+    protocol = "redis"
+    features = _FeaturesFromAttributes()
+    ping_request = b"*1\r\n$4\r\nPING\r\n"
+
+    @property
+    def client_discovery(self) -> bool:
+        return isinstance(self, Guiding)
+
+    def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> RedisConnection:
+        """Return a new, unopened connection to a node. `readonly`: for reads in any role."""
+        address = self.env.address(node, seen_from=client_host)
+        return RedisConnection(address, self.options.credentials, self.options.timeout_s)
+
+    def probes(self, run: ProbeContext) -> Probes:
+        return RedisProbes(run, self)
+
+    async def monotonic_clock(self, node: str) -> str:
+        if not isinstance(self, TakesCommands):
+            return ""
+        info = await self.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
+        found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
+        return found[1].strip() if found else ""
+
+    # --- optional input of the probes
+
+    async def roles(self) -> Sequence[NodeRole]:
+        """See `Probes.roles`."""
+        return ()
+
+    async def lag(self) -> Mapping[str, int]:
+        """See `Probes.lag`."""
+        return {}
+
+    def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
+        """See `Probes.bug_hits`."""
+        return None
+
+    async def doubts(self) -> list[str]:
+        """Return the reasons why the run cannot be valid, such as split brain at its end."""
+        return []
+
+    async def evicted(self) -> Sequence[Evicted]:
+        """Return what the servers have evicted since `start` because their memory was full."""
+        return ()
+
+    async def audit(self) -> tuple[list[LogEntry], list[Digests]] | None:
+        """Return the entries of all transaction logs, and for each log the digests of its nodes,
+        replicas and snapshots. `Digests.error` is set if a log could not be read."""
+        return None
+
+
+class TakesCommands(Operations):
+    """Administrative commands."""
+
+    @abstractmethod
+    async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
+        """Return a node's reply on the control path; raise for an error reply or a timeout."""
+
+
+class RedisProbes(Probes):
+    """The probes of a `RedisDatabase`. They connect as a client on the first client host."""
+
+    def __init__(self, run: ProbeContext, database: RedisDatabase) -> None:
+        super().__init__(run)
+        self._database = database
+        self._clocks: Clocks | None = None
+        self._rivals: Rivals | None = None
+        self._departed: list[str] = []
+
+    def _connection(self, node: str) -> RedisConnection:
+        return self._database.open_to(node, self.run.env.client_hosts[0])
+
+    def _reader(self, node: str) -> RedisConnection:
+        return self._database.open_to(node, self.run.env.client_hosts[0], readonly=True)
+
+    async def ask_primary(
+        self,
+        shard: Shard,
+        ask: Callable[[RedisConnection], Awaitable[None]],
+        timeout_s: float = ASK_TIMEOUT_S,
+    ) -> None:
+        if shard.primary is None:
+            raise EnvironmentFailed("no node reports that it is the primary")
+        connection = self._connection(shard.primary)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await connection.open()
+                await ask(connection)
+        except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
+            raise EnvironmentFailed(f"{shard.primary} could not be queried: {e}") from e
+        finally:
+            await connection.close()
+
+    async def _with_primary(self, shard: Shard) -> Shard:
+        """Return the current state of a shard once it has a primary, or after a timeout."""
+        deadline = self.run.env.now() + int(ASK_TIMEOUT_S * 1e9)
+        while True:
+            now = self._database.topology().shard_named(shard.name) or shard
+            if now.primary is not None or self.run.env.now() > deadline:
+                return now
+            await asyncio.sleep(0.1)
+
+    # --- while clients run
+
+    async def watch_clocks(self) -> None:
+        if not isinstance(self.run.env, CanStart):
+            self._clocks = Clocks(self.run.env.nodes, self._reader, self.run.now)
+            await self.run.undo.enter_async_context(self._clocks.watched())
+
+    def watch_takeovers(self) -> None:
+        env = self.run.env
+        if isinstance(env, CanWatchPoints) and self._database.features.takeover_point:
+            self._rivals = Rivals(env, self._database, self._connection, self.run.now)
+            self.run.undo.push_async_callback(self._rivals.stop)
+
+    async def roles(self) -> Sequence[NodeRole]:
+        return await self._database.roles()
+
+    async def lag(self) -> Mapping[str, int]:
+        return await self._database.lag()
+
+    # --- after healing
+
+    async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
+        for shard in self._database.topology().shards:
+            if shard.slots:
+                await await_write(
+                    self._database, self._connection, self.run.env.now, shard, deadline, sent
+                )
+
+    async def check_routes(self, primaries: Sequence[str | None]) -> None:
+        run, database = self.run, self._database
+        self._departed = await self._departed_of(primaries)
+        if isinstance(database, MovesSlots) and len(database.topology().shards) > 1:
+            slots = sorted({slot_of(key) for key in run.keys})
+            run.note(await owners(database, self._present(), slots, run.now))
+        if seen := await routes(self._present(), list(run.keys), self._reader, run.now):
+            run.note(seen)
+        # A cluster lists the slots that lost their owner and that the harness reassigned.
+        repairs: Sequence[SlotsRepaired] = getattr(database, "repairs", ())
+        for repair in repairs:
+            since, until = run.since_begin(repair.since), run.since_begin(repair.until)
+            run.note(msgspec.structs.replace(repair, since=since, until=until))
+
+    def _present(self) -> list[str]:
+        return [node for node in self.run.env.nodes if node not in self._departed]
+
+    async def _departed_of(self, primaries: Sequence[str | None]) -> list[str]:
+        """Return the former primaries that were replaced and are unreachable.
+
+        Users test their own failover by stopping a primary for good, so the verdict leaves such
+        nodes out. An unreachable node that was not replaced may have crashed, which a valid run
+        must not hide. Neither is a node excused that the harness can restart.
+        """
+        if isinstance(self.run.env, CanStart | CanRevive):
+            return []
+        current = self._database.topology().primaries
+        replaced = [n for n in dict.fromkeys(primaries) if n is not None and n not in current]
+        return [node for node in replaced if not await self._reachable(node)]
+
+    async def _reachable(self, node: str) -> bool:
+        for _ in range(CONNECT_ATTEMPTS):
+            connection = self._reader(node)
+            try:
+                await connection.open()
+                return True
+            except ConnectFailed:
+                await asyncio.sleep(CONNECT_PAUSE_S)
+            finally:
+                await connection.close()
+        return False
+
+    async def compare_replicas(self) -> None:
+        run = self.run
+        for each in self._database.topology().shards:
+            if len(each.nodes) > 1:
+                shard = await self._with_primary(each)
+                keys = [key for key in run.keys if each.serves(slot_of(key))]
+                compared = await compare(
+                    shard, keys, self._reader, lambda: run.env.now() / 1e9, gone=self._departed
+                )
+                run.note(compared)
+
+    async def record_takeovers(self) -> None:
+        if self._rivals is not None and (rivals := await self._rivals.stop()):
+            self.run.note(rivals)
+
+    async def record_doubts(self) -> None:
+        for evicted in await self._database.evicted():
+            self.run.note(evicted)
+        for reason in await self._database.doubts():
+            self.run.note(Doubt(what=reason))
+
+    async def audit(self) -> None:
+        if (audited := await self._database.audit()) is not None:
+            self.run.note_log(*audited)
+        if self._clocks is not None:
+            self.run.note(self._clocks.seen())
+
+    def bug_hits(self, logs: Mapping[str, str | None]) -> int | None:
+        return self._database.bug_hits(logs)
+
+    async def delete_keys(self, keys: Sequence[str], prefix: str) -> None:
+        for shard in self._database.topology().shards:
+            if own := [key for key in keys if shard.serves(slot_of(key))]:
+                try:
+                    await self.ask_primary(await self._with_primary(shard), partial(_unlink, own))
+                except EnvironmentFailed as e:
+                    count = counted(len(own), "test key")
+                    self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
+
+
+async def _unlink(keys: Sequence[str], connection: RedisConnection) -> None:
+    """Delete keys with one command each, because they may be in different slots."""
+    for start in range(0, len(keys), UNLINK_BATCH):
+        batch = keys[start : start + UNLINK_BATCH]
+        for reply in await connection.calls(*(("UNLINK", key) for key in batch)):
+            if isinstance(reply, Exception):
+                raise reply
