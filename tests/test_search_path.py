@@ -208,4 +208,4 @@ def test_a_run_says_where_a_workload_has_failed(
     (folder / "work.py").write_text(WORKLOAD.replace('return {}["port"]', does))
     words = "run --target redis-model --env simulated --time-limit 1 --seed 1 --workload work:Mine"
     assert run_command([*words.split(), "--rate", "50"]) == 2
-    assert f"); the client crashed: {why}\n" in capsys.readouterr().out
+    assert f"ended with: unclassified: the client crashed: {why}\n" in capsys.readouterr().out

@@ -11,9 +11,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -28,7 +28,6 @@ from harness.workloads.base import Workload
 
 MAX_CONNECTING: Final = 16  # per node
 BACKOFF_S: Final = 0.02  # without it, a dead node would fill the history with failures
-T = TypeVar("T")
 
 
 class ConnectLimit:
@@ -302,9 +301,10 @@ class _Guarded(Client):
 
     async def open(self) -> None:
         try:
-            self._inner = self._kind(self.address, self.options)
-            async with asyncio.timeout(self.options.timeout_s):
-                await _contained(self._inner.open())
+            with _contained():
+                self._inner = self._kind(self.address, self.options)
+                async with asyncio.timeout(self.options.timeout_s):
+                    await self._inner.open()
         except Exception as e:
             await self.close()
             raise ConnectFailed(_describe(e)) from e
@@ -315,21 +315,23 @@ class _Guarded(Client):
     async def invoke(self, op: Op, /) -> Op:
         await asyncio.sleep(0)  # a client that never suspends would starve the nemesis
         # The history and the generator share the value, and a client may fill it in.
-        return await _contained(self._inner.invoke(copy.deepcopy(op)))
+        with _contained():
+            return await self._inner.invoke(copy.deepcopy(op))
 
     async def close(self) -> None:
-        with contextlib.suppress(Exception):
+        with contextlib.suppress(Exception), _contained():
             async with asyncio.timeout(self.options.timeout_s):
-                await _contained(self._inner.close())
+                await self._inner.close()
 
     def is_definite(self, error: Exception, /) -> bool:
         return not isinstance(error, TimeoutError | WrongReply) and self._inner.is_definite(error)
 
 
-async def _contained(call: Awaitable[T]) -> T:
-    """Await a call, and turn `SystemExit` and a stray `CancelledError` into ordinary errors."""
+@contextlib.contextmanager
+def _contained() -> Iterator[None]:
+    """Turn `SystemExit` and a stray `CancelledError` into ordinary errors."""
     try:
-        return await call
+        yield
     except (SystemExit, asyncio.CancelledError) as e:
         task = asyncio.current_task()
         if task is not None and task.cancelling():

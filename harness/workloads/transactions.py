@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.transactions import StrongestLevel
+from harness.checkers.durability.ledger import Effect
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
@@ -101,6 +102,24 @@ class TransactionWorkload(Workload):
 
     def on_send(self, op: Op) -> None:
         self.used.setdefault(op.value[0])
+
+    def effects(self, op: Op) -> list[Effect]:
+        group, steps = op.value
+        return [self._effect(group, k, v) for what, k, v in steps if what != "r"]
+
+    def shown(self, op: Op) -> list[Effect]:
+        """Return the writes whose values a transaction read."""
+        group, steps = op.value
+        return [
+            self._effect(group, k, each)
+            for what, k, value in steps
+            if what == "r"
+            for each in (value if isinstance(value, list) else (value,))
+            if each is not None
+        ]
+
+    def _effect(self, group: int, k: int, value: int) -> Effect:
+        return self.writes, self._name(group, k), str(value)
 
     def malformed(self, op: Op, value: Any) -> str | None:
         group, steps = op.value

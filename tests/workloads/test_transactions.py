@@ -12,9 +12,7 @@ import pytest
 
 from harness.generators import Context
 from harness.history.record import Results
-from harness.redis.bindings.transaction_pipelines import in_pipeline
-from harness.redis.bindings.transaction_watch import DISCARDED
-from harness.redis.bindings.transaction_writes import APART, RENAME
+from harness.redis.bindings.transaction_commands import APART, DISCARDED, RENAME, in_pipeline
 from harness.redis.bindings.transactions import SLOW_ONE_IN, WITH_ERROR, RedisRwRegister
 from harness.redis.client import WrongReply
 from harness.redis.resp import Error

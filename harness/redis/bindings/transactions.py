@@ -15,21 +15,26 @@ import redis.exceptions as rx
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.aborts import AbortedForAReason
-from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.redis.bindings import transaction_scripts, transaction_watch
-from harness.redis.bindings.transaction_pipelines import IN_PIPELINE, in_pipeline
-from harness.redis.bindings.transaction_watch import (
+from harness.redis.bindings import transaction_scripts
+from harness.redis.bindings.transaction_commands import (
     ABORTED,
+    APART,
     DISCARDED,
+    IN_PIPELINE,
+    NEVER,
+    OF_LISTS,
+    OF_REGISTERS,
     REFUSED,
+    WATCH_WAYS,
+    Writes,
     give_up,
+    in_pipeline,
     send_watched,
 )
-from harness.redis.bindings.transaction_writes import APART, NEVER, OF_LISTS, OF_REGISTERS, Writes
 from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
 from harness.workloads.base import WorkloadOptions, log_claims
 from harness.workloads.list_append import ListAppend
@@ -62,7 +67,7 @@ class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
         if share < SCRIPTS_PERCENT:
             f, how = "script", pick(self.scripts)
         elif share < SCRIPTS_PERCENT + WATCHED_PERCENT:
-            f, how = "watched", pick(transaction_watch.WAYS)
+            f, how = "watched", pick(WATCH_WAYS)
         else:
             f, how = "txn", pick(WAYS)
         steps = _some_reads(ctx, 1) if f == "watched" else []
@@ -206,38 +211,20 @@ class RedisTransactions(TransactionWorkload):
         ]
         return dict(sorted(Counter(ways).items()))
 
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        group, steps = op.value
-        return [self._effect(group, k, v) for what, k, v in steps if what != "r"]
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the writes of the values that were read; its own writes are in `effects`."""
-        group, steps = op.value
-        return [
-            self._effect(group, k, each)
-            for what, k, value in steps
-            if what == "r"
-            for each in (value if isinstance(value, list) else (value,))
-            if each is not None
-        ]
-
     def _effect(self, group: int, k: int, value: int) -> tuple[str, ...]:
         return self._writes.logged(self._name(group, k), value)
 
 
-class RedisRwRegister(RedisTransactions, RwRegister):
+class RedisRwRegister(RwRegister, RedisTransactions):
     """Registers are strings, written by SET, MSET, RENAME or COPY."""
 
     minimum: Mapping[str, int] = {"read": 5, "mget": 5, "txn": 20, "script": 5}
 
 
-class RedisListAppend(RedisTransactions, ListAppend):
-    """Lists grow by RPUSH or LMOVE. Data loss is measured as well."""
+class RedisListAppend(ListAppend, RedisTransactions):
+    """Lists grow by RPUSH or LMOVE."""
 
     minimum: Mapping[str, int] = {"read": 5, "txn": 20, "script": 5}
-
-    def claims(self) -> dict[str, Checker]:
-        return {**super().claims(), "loss": LossInSeconds(self)}
 
     def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
         group, steps = op.value

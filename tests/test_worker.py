@@ -1,0 +1,189 @@
+"""The database-neutral worker: whatever a user's client does, an operation gets a sound outcome."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from harness import Client, Op, TargetOptions, WorkloadOptions
+from harness.client import WrongReply
+from harness.generators import Context
+from harness.registry import load
+from harness.running.worker import Worker, WorkerOptions
+from harness.topology import Shard, Topology
+from tests.simulation.worlds import world
+
+NODES = ("n1", "n2", "n3")
+READ, WRITE, CAS = ("read", [7, None]), ("write", [7, 1]), ("cas", [7, [1, 2]])
+TXN = ("txn", [7, [["r", 0, None], ["append", 0, 1]]])
+
+
+class RejectedError(Exception):
+    pass
+
+
+def worker_of(kind: type[Client], name: str = "register", *, primary: str | None = "n1",
+              leaderless: bool = False, number: int = 0) -> Worker:  # fmt: skip
+    options = WorkloadOptions(nodes=NODES, concurrency=3, leaderless=leaderless)
+    workload = load("harness.workloads", name)(options)
+    database = SimpleNamespace(
+        clients={name: kind},
+        options=TargetOptions(),
+        env=SimpleNamespace(address=lambda node, seen_from: (node, 1)),
+        topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
+    )
+    return Worker(
+        database, workload,
+        WorkerOptions(host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number),
+    )  # fmt: skip
+
+
+def perform(worker: Worker, *calls: tuple[str, Any]) -> list[Op]:
+    async def main() -> list[Op]:
+        done = [await worker.invoke(Op(0, 0, "invoke", 0, f, value)) for f, value in calls]
+        await worker.close()
+        return done
+
+    return world().run(main())
+
+
+def client_that(invoke: Callable[[Op], Awaitable[Any]]) -> type[Client]:
+    class Mine(Client):
+        async def invoke(self, op: Op) -> Op:
+            return await invoke(op)
+
+        def is_definite(self, error: Exception) -> bool:
+            return isinstance(error, RejectedError | TimeoutError | WrongReply)
+
+    return Mine
+
+
+def returning(result: Callable[[Op], Any]) -> type[Client]:
+    async def invoke(op: Op) -> Any:
+        return result(op)
+
+    return client_that(invoke)
+
+
+ACCEPTS = returning(lambda op: op.completed("ok"))
+ERRORS = [
+    OSError("reset"), KeyError("port"), TimeoutError(), SystemExit(3), asyncio.CancelledError(),
+    WrongReply("get", 1, "text"),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("error", [*ERRORS, RejectedError()], ids=repr)
+def test_a_write_that_raised_is_fail_only_if_the_error_is_definite(error: BaseException) -> None:
+    async def invoke(op: Op) -> Op:
+        raise error
+
+    write, read = perform(worker_of(client_that(invoke)), WRITE, READ)
+    assert write.type == ("fail" if isinstance(error, RejectedError) else "info")
+    assert read.type == "fail"
+    assert write.error
+    assert write.is_wrong_reply == isinstance(error, WrongReply)
+
+
+def test_a_timeout_is_never_definite() -> None:
+    (done,) = perform(worker_of(client_that(lambda op: asyncio.sleep(60))), WRITE)
+    assert (done.type, done.error) == ("info", "timeout")
+
+
+@pytest.mark.parametrize("where", ["__init__", "open", "close"])
+@pytest.mark.parametrize("error", [*ERRORS, None], ids=repr)
+def test_an_error_or_a_hang_outside_invoke_never_makes_a_write_indeterminate(
+    where: str, error: BaseException | None
+) -> None:
+    def fail(*_: Any) -> Any:
+        if error is None and where != "__init__":
+            return asyncio.sleep(60)
+        raise error or ValueError()
+
+    (done,) = perform(worker_of(type("Mine", (ACCEPTS,), {where: fail})), WRITE)
+    assert done.type == ("ok" if where == "close" else "fail")
+
+
+def test_a_client_is_reused_until_it_raises_and_is_closed_once() -> None:
+    log = []
+
+    class Mine(Client):
+        async def open(self) -> None:
+            log.append("open")
+
+        async def invoke(self, op: Op) -> Op:
+            log.append(op.f)
+            if op.f == "cas":
+                raise OSError
+            return op.completed("ok")
+
+        async def close(self) -> None:
+            log.append("close")
+
+    perform(worker_of(Mine), WRITE, CAS, WRITE)
+    assert log == ["open", "write", "cas", "close", "open", "write", "close"]
+
+
+@pytest.mark.parametrize(
+    ("call", "value"),
+    [
+        (READ, 5), (READ, [8, 5]), (READ, [7, "5"]), (READ, [7, object()]), (WRITE, [7, 2]),
+        (CAS, [7, True]), (CAS, [7, [1, 2, "1"]]), (TXN, [7, []]), (TXN, TXN[1]),
+        (TXN, [7, [["r", 0, ["1"]], ["append", 0, 1]]]), (TXN, TXN[1][1]),
+    ],
+)  # fmt: skip
+def test_a_malformed_result_is_an_error_of_the_client(call: tuple[str, Any], value: Any) -> None:
+    kind = returning(lambda op: op.completed("ok", value=value))
+    with pytest.raises(TypeError, match=r"Mine\.invoke\(\)"):
+        perform(worker_of(kind, "list-append" if call is TXN else "register"), call)
+
+
+@pytest.mark.parametrize("result", [lambda op: None, lambda op: op, lambda op: op.completed("yes")])
+def test_a_client_must_return_a_completion(result: Callable[[Op], Any]) -> None:
+    with pytest.raises(TypeError, match=r"must return op\.completed"):
+        perform(worker_of(returning(result)), WRITE)
+
+
+def test_a_client_may_fill_in_the_steps_and_return_tuples() -> None:
+    def fill(op: Op) -> Op:
+        op.value[1][0][2] = (4, 5)
+        return op.completed("ok", value=tuple(op.value))
+
+    (done,) = perform(worker_of(returning(fill), "list-append"), TXN)
+    assert done.value == [7, [["r", 0, [4, 5]], ["append", 0, 1]]]
+    assert TXN[1][1][0][2] is None
+
+
+def test_workers_spread_over_the_nodes_only_if_the_database_is_leaderless() -> None:
+    def nodes(**options: Any) -> list[str | None]:
+        return [perform(worker_of(ACCEPTS, number=n, **options), WRITE)[0].node for n in range(4)]
+
+    assert nodes(primary=None, leaderless=True) == ["n1", "n2", "n3", "n1"]
+    assert nodes(primary="n2") == ["n2"] * 4
+    assert nodes(primary=None) == [None] * 4
+
+
+@pytest.mark.parametrize(
+    ("name", "kinds"),
+    [("register", {"read", "write", "cas"}), ("list-append", {"read", "txn"}),
+     ("rw-register", {"read", "txn"})],
+)  # fmt: skip
+def test_a_neutral_workload_generates_only_its_documented_operations(
+    name: str, kinds: set[str]
+) -> None:
+    workload = load("harness.workloads", name)(
+        WorkloadOptions(nodes=NODES, concurrency=1, leaderless=True)
+    )
+    generator, context = workload.generator(), Context(0, 0, 0, random.Random(1), 1, 1, 1)
+    seen = []
+    for node in itertools.islice(itertools.cycle(NODES), 500):
+        op, generator = generator.next(context)
+        generator = generator.update(context, op.completed("ok", node=node))
+        seen.append((op.f, op.how))
+    assert set(seen) == {(f, None) for f in kinds}
+    assert set(workload.minimum) == kinds
