@@ -115,6 +115,17 @@ def destinations(name: str, keys: Sequence[bytes]) -> Sequence[bytes]:
     return keys[1:] if name in _WRITING_SECOND else keys
 
 
+def replaced_key(name: str, keys: Sequence[bytes], words: Any) -> bytes | None:
+    """Return the key that a command replaces with a result that depends only on its other keys."""
+    if name == "COPY" and capitals(words[3:]) != {"REPLACE"}:
+        return None
+    if name == "SORT" and reads_other_keys(words):
+        return None
+    written = keys[1:] if name == "RENAME" else destinations(name, keys)
+    is_replaced = len(written) == 1 < len(keys) and keys.count(written[0]) == 1
+    return written[0] if is_replaced else None
+
+
 def rejects_arguments(name: str, reply: Any, *, known: bool) -> bool:
     """Return whether the engine has rejected a command's arguments, which a server with more
     options may accept. `known`: the server's reply was seen, and decides in case of doubt."""

@@ -319,8 +319,16 @@ class Keyspace:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""
         self.skipped.add(sent.entry.name)
         if sent.entry.write and not is_error(sent.seen):
-            self.forget(destinations(sent.entry.name, sent.keys), sent.entry.name)
+            self.forget_effect(sent, sent.entry.name)
         return True
+
+    def forget_effect(self, sent: Sent, why: str) -> None:
+        """Make the keys unknown that a write may have changed, unless its reply shows them."""
+        name = sent.entry.name
+        keys = destinations(name, sent.keys)
+        self.forget(keys, why)
+        if sent.known and sent.seen == 0 and (name.endswith("STORE") or name == "SORT"):
+            self.unknown.difference_update(keys)  # an empty result deletes the destination
 
     def check(
         self,

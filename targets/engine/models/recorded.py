@@ -18,13 +18,14 @@ from harness.redis.resp import Error
 from targets.engine.frozen import Deadline, Frozen, Item, Items, frozen, thaw
 from targets.engine.lua import functions
 from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
+from targets.engine.models.choices import replaced_key
 from targets.engine.models.commands import modelled_commands
 from targets.engine.models.direct import Direct
 from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch
 from targets.engine.models.lua import FirstCommand, keys_named
 from targets.engine.models.parts import Differences, differences
 from targets.engine.models.protocol import NEVER_MS
-from targets.engine.models.replies import reply_of
+from targets.engine.models.replies import is_error, reply_of
 from targets.engine.models.scripted import FUNCTION, SCRIPTS, Programs, ScriptedKeyspace
 from targets.engine.models.transfers import Transfers
 from targets.engine.models.values import Given, given, shown
@@ -119,6 +120,13 @@ class RecordedCommands(EngineModel):
         if entry is None or (keys is None and entry.write):
             return None
         return entry.write or entry.name in WRITING, keys or ()
+
+    def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
+        """Return the key that an answered command has replaced with data from its other keys."""
+        name = str(words[0]).upper()
+        if is_error(reply) or (name == "COPY" and reply != 1):
+            return None
+        return replaced_key(name, self.keys_of("write", words), words)
 
     def begins_with_write(self, text: str, words: Sequence[Any]) -> bool:
         """Return whether a replica would have refused a script, whatever its data: it writes before

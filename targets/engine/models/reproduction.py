@@ -29,6 +29,7 @@ from targets.engine.words import encoded
 MAX_TIMES: Final = 4  # values of TIME that are tried for one call
 _SECOND_US: Final = 1_000_000
 _NUMBER: Final = re.compile(r"\d{1,20}(?:\.\d{1,20})?(?:e\+\d\d)?")
+_STORING: Final = frozenset({"MSET", "PSETEX", "SET", "SETEX"})
 _REFUSED: Final = Error("ERR the server has refused the command")
 
 
@@ -126,6 +127,8 @@ class _Reproduction(Interpretation):
         # A guess about an effect, as of SPOP, could contradict what later commands show.
         if entry.write and not keyspace.unknown.isdisjoint(keys):
             is_possible = False
+        if name in _STORING and reply == "OK" and keyspace.unknown.isdisjoint(keys):
+            is_possible = True  # it has replaced the values without reading them
         if name.startswith("SORT") and reads_other_keys(decoded(command)):
             is_possible = False
         if is_possible and not isinstance(reply, BadSyntax):

@@ -13,7 +13,7 @@ from targets.engine.execution import Call
 from targets.engine.frozen import Deadline
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.changes import EMPTY_IF_ABSENT, deleted_all
-from targets.engine.models.choices import destinations
+from targets.engine.models.choices import replaced_key
 from targets.engine.models.protocol import NEVER_MS, Keyspace, Sent
 from targets.engine.models.replies import capitals, is_error, is_shortened
 from targets.engine.protocol import Context
@@ -22,6 +22,7 @@ from targets.engine.protocol import Context
 _FIXING: Final = frozenset({"SET", "SETEX", "PSETEX", "GETSET", "MSET", "DEL", "UNLINK", "GETDEL"})
 _BY_OLD_VALUE: Final = frozenset({"NX", "XX", "KEEPTTL", "IFEQ", "IFNE", "IFDEQ", "IFDNE"})
 _SUMS: Final = frozenset({"INCR", "DECR", "INCRBY", "DECRBY"})
+_UNCHANGED: Final = b"(unknown value)"
 
 
 def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
@@ -35,12 +36,15 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
         if sent.known and deleted_all(name, seen, held, len(unknown)):
             keyspace.break_watches(unknown)
         return keyspace.check(sent._replace(known=False))
+    destination = replaced_key(name, keys, sent.words)
+    if destination is not None and keyspace.unknown.intersection(keys) == {destination}:
+        return _store(keyspace, sent, destination)
     made = _made_by(name, sent.command, seen) if sent.known else None
     if name == "HGETALL" and keyspace.fields_expire:
         return True  # it shows neither the fields' TTLs nor whether expired fields remain
     if made is None:
         if sent.entry.write and not is_error(seen):
-            keyspace.forget(destinations(name, keys), _reason(keyspace, keys))
+            keyspace.forget_effect(sent, _reason(keyspace, keys))
         return True
     keyspace.unknown.difference_update(keys)
     if made:
@@ -50,6 +54,17 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: Sent) -> bool:
     if sent.entry.write:
         keyspace.break_watches(keys)
     return True
+
+
+def _store(keyspace: Keyspace, sent: Sent, key: bytes) -> bool:
+    """Execute a command that replaces an unknown key with a result computed from known keys."""
+    keyspace.forget([key])  # ends its WATCHes: it may have been absent, and may stay absent
+    keyspace.unknown.discard(key)
+    keyspace.state.put(key, _UNCHANGED)
+    right = keyspace.run(sent.words, sent.seen, sent.known, (sent.called, sent.returned))
+    if keyspace.state.values.get(key) == _UNCHANGED:  # the command has failed
+        keyspace.forget([key])
+    return right
 
 
 def _reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:

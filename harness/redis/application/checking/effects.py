@@ -198,6 +198,10 @@ def overwrites(model: ServerModel, op: Done, key: bytes) -> bool:
         return True
     if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
         return False
+    if op.known:
+        commands = zip(words[2], reply, strict=False) if op.f == "exec" else [(words, reply)]
+        if any(model.replaced_key(*each) == key for each in commands):
+            return True
     keyspace = model.keyspace(op.keys)
     keyspace.execute(op.f, (words, None, *times), False)
     return key not in keyspace.unknown

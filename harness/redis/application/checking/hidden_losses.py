@@ -23,6 +23,7 @@ from harness.redis.application.checking.effects import ADDING
 from harness.redis.application.checking.execution import tried
 from harness.redis.application.checking.model import Keyspace, PartialScript, ServerModel
 from harness.redis.application.checking.operations import Done
+from harness.redis.application.recording.values import commands_in
 
 # The budget, in simulated operations. Beyond it, the remaining losses count as hidden.
 MAX_STEPS: Final = 20_000
@@ -48,11 +49,19 @@ class _Loss(msgspec.Struct, eq=False):
 
 
 class _Step(msgspec.Struct):
-    """An operation in the history without a loss, with copies of its keys before and after it."""
+    """An operation in the history without a loss.
+
+    Attributes:
+        before, after: Copies of its keys.
+        writes: The keys that each of its write commands names.
+        scripts: Its partly interpreted scripts.
+        is_explained: Its reply agrees with the model.
+    """
 
     op: Done
     before: dict[bytes, Any]
     after: dict[bytes, Any]
+    writes: Sequence[Collection[bytes]]
     scripts: Sequence[PartialScript]
     is_explained: bool
 
@@ -98,7 +107,7 @@ class _Simulation:
     def __init__(
         self, model: ServerModel, keyspace: Keyspace, order: Sequence[Done], commands_of: Commands
     ) -> None:
-        self._model, self._keyspace = model, keyspace
+        self._model, self._keyspace, self._commands_of = model, keyspace, commands_of
         self._end_ms = max(op.value[3] or op.value[2] for op in order)
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
         self._pending: dict[tuple[RiskWindow, str | None], list[_Loss]] = {}  # before their fault
@@ -138,14 +147,25 @@ class _Simulation:
         is_explained = tried(keyspace, op)
         if not is_explained:
             keyspace.forget(keys)
+        writes = self._writes(op, keys) if before else []
         if losses:
             after = {key: keyspace.copy(key) for key in keys}
-            step = _Step(op, before, after, keyspace.partial_scripts or (), is_explained)
+            step = _Step(op, before, after, writes, keyspace.partial_scripts or (), is_explained)
             for loss in losses:
                 self._follow(loss, step, position)
         for window in windows:
             pending = self._pending.setdefault((window, _node(op)), [])
-            pending.append(_Loss(op, window, dict(before)))
+            values = {key: before[key] for named in writes for key in named if key in before}
+            pending.append(_Loss(op, window, values))
+
+    def _writes(self, op: Done, keys: Collection[bytes]) -> list[Collection[bytes]]:
+        """Return the keys that each write command of an operation names. If its commands are not
+        all known, it counts as one write that names all its `keys`."""
+        model = self._model
+        if op.whole or op.f == "other" or _has_untraced_script(model, op):
+            return [keys]
+        uses = [*map(model.use_of, self._commands_of(op))]
+        return [keys] if None in uses else [use[1] for use in uses if use and use[0]]
 
     def _follow(self, loss: _Loss, step: _Step, position: int) -> None:
         """Execute an operation on the keys as they are after a loss."""
@@ -171,7 +191,15 @@ class _Simulation:
             self._seen.add(loss)
         elif is_optional:
             return
-        self._update(loss, {key: scratch.copy(key) for key in step.before}, step.after, position)
+        affected = loss.values.keys() & step.before.keys()
+        replaced = self._model.replaced_key(*op.value[:2]) if op.f == "write" and op.known else None
+        if affected == {replaced}:  # the result is the same, even if the model cannot compute it
+            self._drop(loss, affected.pop())
+        for named in step.writes:  # only a command that names both keys carries data between them
+            if not affected.isdisjoint(named):
+                affected |= step.before.keys() & named
+        values = {key: scratch.copy(key) for key in sorted(affected)}
+        self._update(loss, values, step.after, position)
 
     def _update(
         self, loss: _Loss, values: Mapping[bytes, Any], lossless: Mapping[bytes, Any], position: int
@@ -181,8 +209,7 @@ class _Simulation:
             states = [self._model.state_of({key: v}, ((), ())) for v in (value, lossless[key])]
             is_known = not any(map(self._model.is_open, states))
             if is_known and states[0] == states[1]:
-                loss.values.pop(key, None)
-                self._active.get(key, {}).pop(loss, None)
+                self._drop(loss, key)
             elif is_known and self._stays_different(key, value, lossless[key], position):
                 self._end(loss, is_hidden=False)
                 return
@@ -191,6 +218,11 @@ class _Simulation:
                 self._active.setdefault(key, {})[loss] = None
         if not loss.values:
             self._end(loss, is_hidden=loss.seen)
+
+    def _drop(self, loss: _Loss, key: bytes) -> None:
+        """Note that a key has the same value with and without a loss."""
+        loss.values.pop(key, None)
+        self._active.get(key, {}).pop(loss, None)
 
     def _stays_different(self, key: bytes, value: Any, lossless: Any, position: int) -> bool:
         """Return whether a key's values differ until the end, so that the final read shows it."""
@@ -241,6 +273,13 @@ def _may_be_seen(loss: _Loss, step: _Step, with_loss: Sequence[PartialScript]) -
         if differs and not (step.is_explained and script.is_reproducible):
             return True
     return False
+
+
+def _has_untraced_script(model: ServerModel, op: Done) -> bool:
+    return op.is_scripted and any(
+        str(words[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(words) is None
+        for words in commands_in(op.value[0])
+    )
 
 
 def contains(window: RiskWindow, op: Done) -> bool:

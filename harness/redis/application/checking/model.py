@@ -168,6 +168,10 @@ class ServerModel(Model, Protocol):
         """Return (whether a command may write, its keys); None for an unknown command."""
         ...
 
+    def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
+        """Return the key that an answered command has replaced with data from its other keys."""
+        ...
+
     def new_transfers(self) -> Transfers:
         """Begin with the transfers between the databases of another history."""
         ...

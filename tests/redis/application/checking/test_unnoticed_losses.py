@@ -144,7 +144,9 @@ def test_a_script_that_can_be_reproduced_without_the_loss_hides_nothing(tmp_path
     assert verdict(run(tmp_path / "lost", *writes, later, lost=True)) == UNKNOWN
 
 
-UNKNOWN_J = [("SADD", "j", 1, 2), ("EVAL", "redis.call('SPOP', KEYS[1])", 1, "j")]
+# The model can neither follow nor reproduce this script, so its key becomes unknown.
+OBSCURE = "return redis.call('SPOP', KEYS[1]) .. math.random(1e9)"
+UNKNOWN_J = [("SADD", "j", 1, 2), ("EVAL", OBSCURE, 1, "j")]
 
 
 @pytest.mark.parametrize(
@@ -267,3 +269,68 @@ def test_a_final_read_of_values_checks_no_ttl_or_group(tmp_path, setup, write, c
     assert verdict(found) == (changes_value or UNKNOWN)
     assert verdict(run(tmp_path / "all", setup, [write], [], lost=False)) is True
     assert verdict(run(tmp_path / "lost", setup, [write], [], lost=True)) is False
+
+
+def test_consumer_groups_need_no_read_if_the_key_ends_as_another_type(tmp_path):
+    setup, write = [*GROUP, ("SET", "j", 1)], ("XGROUP", "SETID", "k", "g", "$")
+    replace_stream = [script("$('COPY', 'j', 'k', 'REPLACE')")]
+    found = run(tmp_path / "string", setup, [write], replace_stream, lost=False, only_values=True)
+    assert verdict(found) is True
+    stays = [("TYPE", "k"), ("COPY", "j", "k")]
+    found = run(tmp_path / "stream", setup, [write], stays, lost=True, only_values=True)
+    assert verdict(found) == UNKNOWN
+
+
+SET = [("SADD", "k", 1, 2), ("SADD", "s", 3)], [("SADD", "k", 4)]
+HIDE_K = "EVAL", OBSCURE, 1, "k"
+
+
+@pytest.mark.parametrize(
+    ("store", "replaces"),
+    [
+        (("SUNIONSTORE", "k", "s"), True),
+        (("SUNIONSTORE", "k", "j"), True),
+        (("SORT", "s", "STORE", "k"), True),
+        (("COPY", "s", "k", "REPLACE"), True),
+        (("RENAME", "s", "k"), True),
+        (("SUNIONSTORE", "k", "s", "k"), False),
+        (("SUNIONSTORE", "k", "filler"), False),
+        (("COPY", "s", "k"), False),
+        (("COPY", "absent", "k", "REPLACE"), False),
+        (("RENAME", "absent", "k"), False),
+    ],
+)
+def test_a_stored_result_overwrites_its_destination_only_if_it_ignores_the_old_value(
+    tmp_path, store, replaces
+):
+    setup = [*SET[0], *UNKNOWN_J]
+    for lost in (False, True):
+        later = [store, HIDE_K]
+        found = run(tmp_path / str(lost), setup, SET[1], later, lost=lost)
+        assert (verdict(found) is True) == replaces
+
+
+@pytest.mark.parametrize(("source", "is_checked"), [("s", True), ("j", False)])
+def test_a_stored_result_makes_an_unknown_destination_known(tmp_path, source, is_checked):
+    setup = [*SET[0], *UNKNOWN_J, HIDE_K]
+    at_risk = [("SUNIONSTORE", "k", source), ("SADD", "k", 5)]
+    found = run(tmp_path, setup, at_risk, [], lost=True)
+    assert verdict(found) == (False if is_checked else UNKNOWN)
+
+
+@pytest.mark.parametrize(("carried", "expected"), [("'other'", True), ("'k'", UNKNOWN)])
+def test_a_loss_reaches_an_unknown_key_only_through_a_command_that_names_both(
+    tmp_path, carried, expected
+):
+    setup = [*SET[0], *UNKNOWN_J]
+    later = [
+        script(f"$('SUNIONSTORE', 'j', 'j', {carried}) $('DEL', 'k')"),
+        script("return $('SCARD', 'j')"),
+    ]
+    assert verdict(run(tmp_path, setup, SET[1], later, lost=True)) == expected
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_an_empty_result_deletes_its_destination_even_if_a_source_is_unknown(tmp_path, lost):
+    at_risk = [("SINTERSTORE", "k", "j", "absent")]
+    assert verdict(run(tmp_path, [*SET[0], *UNKNOWN_J], at_risk, [], lost=lost)) is not lost
