@@ -25,6 +25,8 @@ def adapt_workload(kind: type) -> type:
 
 
 class _Defaults(Workload):
+    append_action = "RPUSH"
+
     @property
     def independent_keys(self) -> bool:  # type: ignore[override]
         return hasattr(self, "used")

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
 
 import msgspec
-from msgspec.structs import replace
 
-from harness.checkers.durability.ledger import Effect, Traced
-from harness.checkers.durability.log_audit import LogAudit
 from harness.checkers.verdict import Checker
 from harness.client import WriteConcern
 from harness.db import Database, Disturbance
@@ -224,14 +221,6 @@ def beside(key: str) -> str:
     return f"{key}{{{key}}}"
 
 
-def read_without(op: Op, shown: Sequence[Effect], effects: Set[Effect]) -> Op:
-    """Return a completed read of a list, [key, elements], without the elements of some writes.
-    `shown`: the write of each element."""
-    key, elements = op.value
-    kept = zip(elements, shown, strict=True)
-    return replace(op, value=[key, [v for v, effect in kept if effect not in effects]])
-
-
 def effects_by_way(
     recorded: Recorded, f: str, way: Callable[[str], str] = lambda how: how
 ) -> dict[str, int]:
@@ -273,11 +262,6 @@ class IndependentKeys(msgspec.Struct, frozen=True):
         if current is self.current:
             return self
         return IndependentKeys(self.make, self.key, self.stride, current)
-
-
-def log_claims(workload: Traced, options: WorkloadOptions) -> dict[str, Checker]:
-    """Return the claim `log-audit` if the target has a log, else no claims."""
-    return {"log-audit": LogAudit(workload)} if "log" in options.promises else {}
 
 
 def in_groups(

@@ -10,16 +10,14 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.counter import Counter as CounterModel
-from harness.redis.client import Form, RedisConnection, replies, with_role
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+from harness.workloads.keyed import KeyedWorkload, Results
 
 READS_PERCENT = 25
 LIVE_COUNTERS = 4
-ADDS_A_COUNTER = 250  # few enough that those of unknown outcome do not make it hard to judge
+ADDS_A_COUNTER = 250  # few enough that indeterminate increments keep the search cheap
 
 
 class AddsAndReads(msgspec.Struct, frozen=True):
@@ -40,54 +38,35 @@ class AddsAndReads(msgspec.Struct, frozen=True):
         return self
 
 
-class Counter:
+class Counter(KeyedWorkload):
     """Claims: increments and reads are linearizable; every sum lies between that of the
-    acknowledged and that of the attempted increments, and none is answered twice."""
+    acknowledged and that of the attempted increments, and no sum is returned twice."""
 
     name = "counter"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read"})
-    blind: frozenset[str] = frozenset({"read"})
-    protected: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = {}
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
-
-    def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self.used: dict[int, None] = {}
+    independent_keys = True
+    results: Results = {
+        "add": (tuple[int, int], "[amount, the new sum]"),
+        "read": (int, "the sum, which is 0 at first"),
+    }
+    blind = frozenset({"read"})
 
     def generator(self) -> Generator:
-        return AddsAndReads(self._options.reads_or(READS_PERCENT))
-
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self.used))
+        return AddsAndReads(self.options.reads_or(READS_PERCENT))
 
     def claims(self) -> dict[str, Checker]:
         return {
-            "counter": CounterAccounting(of_acknowledged=self._options.exposes),
+            "counter": CounterAccounting(of_acknowledged=self.options.exposes),
             "linearizable": Linearizable(CounterModel()),
-            **log_claims(self, self._options),
         }
+
+    def keys_of(self, op: Op) -> list[str]:
+        return [f"{self.options.prefix}c{op.value[0]}"]
+
+    def on_send(self, op: Op) -> None:
+        if op.f == "add":
+            super().on_send(op)
 
     def wrote(self, op: Op) -> bool:
         return op.f == "add"
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return nothing: increments by the same amount can't be distinguished."""
-        return []
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        return []
-
-    def keys_of(self, op: Op) -> list[str]:
-        return [f"{self._options.prefix}c{op.value[0]}"]
-
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        key, value = op.value
-        (name,) = self.keys_of(op)
-        if op.f == "add":
-            self.used.setdefault(key)
-            after = replies.integer("INCRBY", await connection.call("INCRBY", name, value))
-            return op.completed("ok", value=[key, [value, after]])
-        reply, role = await with_role(connection, "GET", name)
-        return op.completed("ok", value=[key, replies.number("GET", reply) or 0], role=role)

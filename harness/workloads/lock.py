@@ -18,26 +18,14 @@ from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
-from harness.points import sometimes
-from harness.redis.client import Form, RedisConnection, replies, with_role
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+from harness.workloads.keyed import KeyedWorkload, Results
 
 LOCKS = 20
-BUSY = 10  # of so many more acquires the first lock is the aim: it is taken as soon as it is free
+BUSY = 10  # extra weight of the first lock, so that it is acquired as soon as it is free
 LEASE_MS = 150  # at least; longer where clocks may err by much
 LEASE_PER_ERROR = 5
 RELEASES_PERCENT = 40
 NOBODY = -1  # an owner that was never granted a lock
-_ACQUIRE = """
-if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
-  return redis.call('INCR', KEYS[2])
-end
-return false
-"""
-_RELEASE = """
-if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
-return 0
-"""
 
 
 class AcquiresAndReleases(msgspec.Struct, frozen=True):
@@ -73,81 +61,47 @@ class AcquiresAndReleases(msgspec.Struct, frozen=True):
         return replace(self, held=(*self.held, (lock, owner)))
 
 
-class Lock:
+class Lock(KeyedWorkload):
     """Claims: acquires, releases and expiries are linearizable; a lock is granted to one owner at a
     time, until it is released or its lease has ended; the fencing tokens of a lock increase in the
     real-time order of its grants.
 
-    They do not cover owners that use a lease after it has expired.
+    They do not cover owners that use a lease after it has expired. A client must request a lease of
+    `lease_ms`: 150 ms, or five times the database's clock error if that is more.
     """
 
     name = "lock"
     depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})
     reads = frozenset({"read"})
-    blind: frozenset[str] = frozenset({"acquire", "release", "read"})
-    protected: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = {"acquire": "plain-script", "release": "plain-script"}
     minimum: Mapping[str, int] = {"acquire": 20, "release": 5}
+    independent_keys = True
+    results: Results = {
+        "acquire": (tuple[int, int | None], "[owner, the token, or None if the lock is taken]"),
+        "release": (tuple[int, bool], "[owner, whether it held the lock]"),
+        "read": (int, "the last token, which is 0 at first"),
+    }
+    blind = frozenset({"acquire", "release", "read"})
 
-    def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self._values = options.values
-        self._lease_ms = max(LEASE_MS, LEASE_PER_ERROR * options.clock_error_ms)
-        self.used: dict[int, None] = {}
+    @property
+    def lease_ms(self) -> int:
+        return max(LEASE_MS, LEASE_PER_ERROR * self.options.clock_error_ms)
 
     def generator(self) -> Generator:
         return AcquiresAndReleases()
 
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self.used))
-
     def claims(self) -> dict[str, Checker]:
         return {
             "fencing": FencingTokens(),
-            "exclusive": Exclusion(self._lease_ms),
-            "linearizable": LinearizableLeases(self._lease_ms),
-            **log_claims(self, self._options),
+            "exclusive": Exclusion(self.lease_ms),
+            "linearizable": LinearizableLeases(self.lease_ms),
         }
 
-    def _name(self, lock: int) -> str:
-        return f"{self._options.prefix}{{k{lock}}}"
-
     def keys_of(self, op: Op) -> list[str]:
-        name = self._name(op.value[0])
+        """Return the lock and its token."""
+        name = f"{self.options.prefix}{{k{op.value[0]}}}"
         return [name, f"{name}token"]
 
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        lock, value = op.value
-        name, token = self.keys_of(op)
-        self.used.setdefault(lock)
-        if op.f == "acquire":
-            owner, lease_ms = self._values.stored(value[0]), self._lease_ms
-            granted = await connection.call("EVAL", _ACQUIRE, 2, name, token, owner, lease_ms)
-            if granted is not None:
-                granted = replies.integer("EVAL", granted, least=1)
-            return op.completed("ok", value=[lock, [value[0], granted]])
-        if op.f == "release":
-            owner = self._values.stored(value)
-            reply = await connection.call("EVAL", _RELEASE, 1, name, owner)
-            held = replies.integer("EVAL", reply, least=0, most=1)
-            if not held and value != NOBODY:
-                sometimes("an owner released a lock that it had lost")
-            return op.completed("ok", value=[lock, [value, bool(held)]])
-        reply, role = await with_role(connection, "GET", token)
-        return op.completed("ok", value=[lock, replies.number("GET", reply) or 0], role=role)
-
     def wrote(self, op: Op) -> bool:
-        return bool(self.effects(op)) or (op.f == "release" and op.value[1][1])
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the SET of an acquire that was, or may have been, granted."""
-        if op.f != "acquire" or (op.type == "ok" and op.value[1][1] is None):
-            return []
-        return [("SET", self._name(op.value[0]), str(op.value[1][0]))]
-
-    def beside(self, op: Op) -> list[tuple[str, ...]]:
-        """Return the token's increment: the script of an acquire is atomic."""
-        return [("INCR", f"{self._name(op.value[0])}token")]
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        return []
+        if op.f == "acquire":
+            return op.value[1][1] is not None
+        return op.f == "release" and op.value[1][1]

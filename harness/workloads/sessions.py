@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
-import redis.exceptions as rx
 from msgspec.structs import replace
 
 from harness.checkers.durability.loss import LossInSeconds
@@ -13,40 +13,45 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.replication.replica_reads import ValuesOfNodes
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
-from harness.redis.client import Form, RedisConnection, replies, with_role
-from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
-from harness.redis.workloads.write_variants import (
-    FORMS,
-    WAYS,
-    WOKEN,
-    move_when_pushed,
-    source_of,
-    write_by,
-)
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims, read_without
+from harness.workloads.keyed import ListWorkload
 
 APPENDS_A_KEY = 200
 LISTS = 2  # the newest ones, which are in use
 READS_PERCENT = 60
-ROAMING_PERCENT = 20  # of the reads: at any node, or at the primary
-WAIT_ONE_IN = 3  # appends, whose client waits until all replicas have them
-MOVED = 300_000_000  # from here on there are the numbers of values that were moved from other lists
+ROAMING_PERCENT = 20  # of the reads go to a random node, or to the primary
+WAIT_ONE_IN = 3  # after appending a multiple of this, a client may wait for all replicas
+
+
+class Variant(NamedTuple):
+    """A way to send an append.
+
+    Attributes:
+        how: Its name in the history.
+        offset: Added to the element, so that a read reveals how the element was written.
+    """
+
+    how: str | None = None
+    offset: int = 0
 
 
 class AppendsAndReads(msgspec.Struct, frozen=True):
-    """Appends, and reads, most of them at the node that is the client's own. What every replica
-    has, as WAIT said, the client reads next, at another node. `written`: by worker the list of
-    which that was said just now, and the primary."""
+    """Appends, and reads, most of them at a fixed node for each worker. After an append that is
+    completed with `everywhere`, the worker reads the list at another node.
+
+    Attributes:
+        elements: The length of each list.
+        variants: For the appends after which a client may wait.
+        written: By worker, the list and the primary of an append that every replica has.
+    """
 
     nodes: tuple[str, ...]
     reads_percent: int
     count: int = 0
-    elements: int = APPENDS_A_KEY  # of each list
-    ways: tuple[str | None, ...] = WAYS  # of the appends whose client waits
+    elements: int = APPENDS_A_KEY
+    variants: tuple[Variant, ...] = (Variant(),)
     written: Mapping[int, tuple[int, str | None]] = {}
 
     def next(self, ctx: Context, /) -> Step:
@@ -60,9 +65,8 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
         newest = self.count // self.elements
         key = max(0, newest - draw(LISTS))
         if draw(100) >= self.reads_percent:
-            how = None if self.count % WAIT_ONE_IN else ctx.rng.choice(self.ways)
-            number = self.count + (MOVED if how == WOKEN else 0)
-            op = invocation(ctx, "append", [newest, number], how=how)
+            how, offset = Variant() if self.count % WAIT_ONE_IN else ctx.rng.choice(self.variants)
+            op = invocation(ctx, "append", [newest, self.count + offset], how=how)
             return op, replace(self, count=self.count + 1)
         node: str | None = self.nodes[ctx.worker % len(self.nodes)]
         if draw(100) < ROAMING_PERCENT:
@@ -75,99 +79,33 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
         return replace(self, written={**self.written, ctx.worker: (op.value[0], op.node)})
 
 
-class Sessions:
+class Sessions(ListWorkload):
     """Claims: operations on the primary are linearizable; reads of each node are those of a growing
     prefix of one log, where the target promises it. All models of consistency are measured, for
-    each node and for clients that read at any, also for appends that WAIT said all replicas have.
+    each node and for clients that read at any, also for appends that all replicas confirmed.
     """
 
     name = "sessions"
-    depends_on: frozenset[Disturbance] = frozenset()
-    reads = frozenset({"read"})
-    blind: frozenset[str] = frozenset()
-    protected: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = FORMS
     minimum: Mapping[str, int] = {"read": 5, "append": 10}
-    least_timeout_s = LEAST_TIMEOUT_S
-
-    def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self._values = options.values
-        self._used: dict[int, None] = {}
 
     def generator(self) -> Generator:
         return AppendsAndReads(
-            self._options.nodes,
-            self._options.reads_or(READS_PERCENT),
-            elements=self._values.at_most(APPENDS_A_KEY),
-            # Before Redis 7.2, WAIT does not count what a client did that had been blocked.
-            ways=(*WAYS, WOKEN) if "fenced" in self._options.promises else WAYS,
+            self.options.nodes,
+            self.options.reads_or(READS_PERCENT),
+            elements=self.options.values.at_most(APPENDS_A_KEY),
+            variants=self.variants(),
         )
 
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+    def variants(self) -> tuple[Variant, ...]:
+        return (Variant(),)
 
     def claims(self) -> dict[str, Checker]:
         return {
             "linearizable": Linearizable(ListAppend(), by_name=True),
-            "sessions": ModelsByNode(prefixes="replica-prefixes" in self._options.promises),
+            "sessions": ModelsByNode(prefixes="replica-prefixes" in self.options.promises),
             "node-values": ValuesOfNodes(),
             "loss": LossInSeconds(self),
-            **log_claims(self, self._options),
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self._options.prefix}s{op.value[0]}"]
-
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        key, value = op.value
-        (name,) = self.keys_of(op)
-        self._used.setdefault(key)
-        if op.f == "read":
-            reply, role = await with_role(connection, "LRANGE", name, 0, -1)
-            seen = self._values.numbers("LRANGE", reply)
-            return op.completed("ok", value=[key, seen], role=role)
-        length, stored = None, self._values.stored(value)
-        if op.how == WOKEN:
-            await move_when_pushed(connection, name, value, stored)
-        else:
-            reply = await write_by(connection, op.how, "RPUSH", name, stored)
-            if reply is not None:
-                length = replies.integer("RPUSH", reply, least=1)
-        others = self._options.replicas([name]) if value % WAIT_ONE_IN == 0 else 0
-        everywhere = others > 0 and await self._reached_all(connection, name, others)
-        return op.completed("ok", value=[key, [value, length]], everywhere=everywhere)
-
-    async def _reached_all(self, connection: RedisConnection, name: str, others: int) -> bool:
-        """Return whether WAIT said that all replicas of a key's shard have what this connection
-        wrote. `others`: how many there are."""
-        try:
-            reached, role = await connection.calls(("WAIT", others, WAIT_MS), ("ROLE",))
-        except rx.RedisError:  # the append was answered, whatever became of WAIT
-            await connection.close()
-            return False
-        if isinstance(reached, Exception):
-            return False
-        return self._options.is_everywhere(replies.integer("WAIT", reached, least=0), role, [name])
-
-    def wrote(self, op: Op) -> bool:
-        return op.f == "append"
-
-    def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
-        return read_without(op, self.shown(op), effects)
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        if op.f != "append":
-            return []
-        value = op.value[1]
-        return [self._logged(op, value[0] if isinstance(value, list) else value)]
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        if op.f != "read":
-            return []
-        return [self._logged(op, element) for element in op.value[1]]
-
-    def _logged(self, op: Op, element: int) -> tuple[str, ...]:
-        """Return the command that brought an element into the log."""
-        (name,) = self.keys_of(op)
-        return "RPUSH", source_of(name, element) if element >= MOVED else name, str(element)
+        return [f"{self.options.prefix}s{op.value[0]}"]

@@ -1,8 +1,4 @@
-"""Add unique elements to sets and read them back, to detect data loss, duplicates and stale reads.
-
-The questions whether an element is there are moves of it to where it is, which change nothing: the
-answer of such a write shows data as that of a read does.
-"""
+"""Add unique elements to sets and read them, to detect data loss, duplicates and stale reads."""
 
 from __future__ import annotations
 
@@ -12,10 +8,10 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.set import KINDS, MISSING, READ_ONLY, SetAccounting
+from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import (
     Context,
     Generator,
@@ -24,16 +20,15 @@ from harness.generators import (
 )
 from harness.history.operations import Op
 from harness.models.set import GrowSet
-from harness.redis.client import Form, RedisConnection, replies, with_role
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+from harness.workloads.keyed import KeyedWorkload, Results, element_of
 
 READS_PERCENT = 30
-ASKED = 10  # how many of the newest elements are asked for alone
+QUERIED = 10  # how many of the newest elements `contains` queries
 ELEMENTS_A_KEY = 256  # so that a read of a whole key fits into a line of the history
 
 
 class Adds(msgspec.Struct, frozen=True):
-    """Adds to the newest key, reads of it, and questions whether it has one of its newest ones."""
+    """Adds to the newest set, reads of it, and membership tests of its newest elements."""
 
     reads_percent: int
     count: int = 0
@@ -42,7 +37,7 @@ class Adds(msgspec.Struct, frozen=True):
     def next(self, ctx: Context, /) -> Step:
         key = self.count // self.elements
         if ctx.rng.randrange(100) < self.reads_percent:
-            alone, back = ctx.rng.randrange(3), ctx.rng.randrange(ASKED)
+            alone, back = ctx.rng.randrange(3), ctx.rng.randrange(QUERIED)
             added = self.count % self.elements
             if not alone:
                 return invocation(ctx, "read", [key, None]), self
@@ -54,66 +49,48 @@ class Adds(msgspec.Struct, frozen=True):
         return self
 
 
-class Set:
-    """Claims: adds, reads and questions are linearizable; an element that was acknowledged or read
-    is in every later read, once, and nothing else is."""
+class Set(KeyedWorkload):
+    """Claims: adds, reads and membership tests are linearizable; an element that was acknowledged
+    or read is in every later read, once, and nothing else is."""
 
     name = "set"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read", "contains"})
-    forms: Mapping[str, Form] = {}
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
-
-    def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self._values = options.values
-        self.used: dict[int, None] = {}
+    independent_keys = True
+    results: Results = {
+        "add": (tuple[int, bool], "[element, whether it was new]"),
+        "contains": (tuple[int, bool], "[element, whether it is a member]"),
+        "read": (list[int], "a sorted list of elements"),
+    }
+    add_action = "add"
 
     def generator(self) -> Generator:
-        return Adds(
-            self._options.reads_or(READS_PERCENT), elements=self._values.at_most(ELEMENTS_A_KEY)
-        )
-
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self.used))
+        elements = self.options.values.at_most(ELEMENTS_A_KEY)
+        return Adds(self.options.reads_or(READS_PERCENT), elements=elements)
 
     def claims(self) -> dict[str, Checker]:
-        bound = self._options.max_loss_s
-        others = {"loss": LossInSeconds(self, bound), **log_claims(self, self._options)}
+        bound = self.options.max_loss_s
+        loss = {"loss": LossInSeconds(self, bound)}
         if bound is not None:
-            return {"set": SetAccounting(without=MISSING), **others}
-        if self._options.exposes:
+            return {"set": SetAccounting(without=MISSING), **loss}
+        if self.options.exposes:
             gone = SetAccounting(without=KINDS - READ_ONLY, judged=False)
-            return {"set": SetAccounting(without=READ_ONLY), "seen-then-gone": gone, **others}
-        return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **others}
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        if op.f != "add":
-            return []
-        key, value = op.value
-        element = value[0] if isinstance(value, list) else value
-        return [("SADD", f"{self._options.prefix}s{key}", str(element))]
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        key, value = op.value
-        seen = value if op.f == "read" else []
-        return [("SADD", f"{self._options.prefix}s{key}", str(v)) for v in seen]
+            return {"set": SetAccounting(without=READ_ONLY), "seen-then-gone": gone, **loss}
+        return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **loss}
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self._options.prefix}s{op.value[0]}"]
+        return [f"{self.options.prefix}s{op.value[0]}"]
 
-    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        key, value = op.value
-        (name,) = self.keys_of(op)
+    def on_send(self, op: Op) -> None:
         if op.f == "add":
-            self.used.setdefault(key)
-            reply = await connection.call("SADD", name, self._values.stored(value))
-            added = replies.integer("SADD", reply, least=0, most=1)
-            return op.completed("ok", value=[key, [value, bool(added)]])
-        if op.f == "contains":
-            reply = await connection.call("SMOVE", name, name, self._values.stored(value))
-            inside = replies.integer("SMOVE", reply, least=0, most=1)
-            return op.completed("ok", value=[key, [value, bool(inside)]])
-        reply, role = await with_role(connection, "SMEMBERS", name)
-        seen = sorted(self._values.numbers("SMEMBERS", reply))
-        return op.completed("ok", value=[key, seen], role=role)
+            super().on_send(op)
+
+    def effects(self, op: Op) -> list[Effect]:
+        return self._added(op, [element_of(op)]) if op.f == "add" else []
+
+    def shown(self, op: Op) -> list[Effect]:
+        return self._added(op, op.value[1]) if op.f == "read" else []
+
+    def _added(self, op: Op, elements: list[int]) -> list[Effect]:
+        (name,) = self.keys_of(op)
+        return [(self.add_action, name, str(element)) for element in elements]

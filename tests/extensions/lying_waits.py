@@ -13,10 +13,11 @@ import pytest
 
 from harness.history.dialogues import ANSWER, HANG_UP, KEYS, PAUSE, REPLICA, Step
 from harness.history.record import PlannedFault, PlannedOperation
+from harness.redis.bindings.queue import ABORTED, LEAVES_EVERY
 from harness.redis.resp import Command
 from harness.redis.workloads.dialogue_generator import LEFT_MS
 from harness.redis.workloads.wait import GREEDY, WITH_WAIT
-from harness.workloads.queue import ABORTED, ELEMENTS_A_KEY, LEAVES_EVERY
+from harness.workloads.queue import ELEMENTS_A_KEY
 from targets.engine.datatypes import keys, lists
 from targets.engine.protocol import Blocked, Context, Outcome
 from targets.engine.python import PythonEngine

@@ -8,8 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers.accesses import accesses
-from harness.checkers.datatypes import aborts, blocking_order, counter, lock, pending_elements
-from harness.checkers.durability import log_audit
+from harness.checkers.datatypes import counter, lock
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.replication.divergence import SameCopies
@@ -21,8 +20,14 @@ from harness.history.recorded import Recorded
 from harness.judging.extent import UNCOUNTED, extent
 from harness.judging.moment import loss_window, moment, of_value
 from harness.models.register import CasRegister
+from harness.redis.checkers import (
+    aborts,
+    blocking_order,
+    log_audit,
+    pending_elements,
+    stream_deliveries,
+)
 from harness.redis.checkers import pubsub as messages
-from harness.redis.checkers import stream_deliveries
 from harness.registry import load
 from harness.report.explained import Explaining, explained
 from harness.violations import ViolationType

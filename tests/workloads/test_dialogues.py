@@ -13,12 +13,12 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.checkers.durability.commit_time import EARLY
 from harness.errors import UsageError
 from harness.history.dialogues import ANSWER, MOVE, PAUSE, Step
 from harness.history.events import FaultEnded
 from harness.history.record import Results
 from harness.points import telling
+from harness.redis.checkers.commit_time import EARLY
 from harness.redis.checkers.dialogues import WRONG
 from harness.redis.workloads.command_server import _ahead_ms
 from harness.redis.workloads.dialogue_player import Player

@@ -11,14 +11,14 @@ import redis.exceptions as rx
 
 from harness.history.operations import Op
 from harness.inputs.credentials import Credentials
+from harness.redis.bindings.queue import RedisQueue
+from harness.redis.bindings.write_variants import BEFORE_NOTHING, EXEC, FAILING_SCRIPT
 from harness.redis.client import RedisConnection, outcome_of
 from harness.redis.workloads.pubsub import MessagesOfChannels
 from harness.redis.workloads.stream import Stream
 from harness.redis.workloads.ttl import Ttl
 from harness.redis.workloads.wait import Wait
-from harness.redis.workloads.write_variants import BEFORE_NOTHING, EXEC, FAILING_SCRIPT
 from harness.workloads.base import WorkloadOptions
-from harness.workloads.queue import Queue
 
 OPTIONS = WorkloadOptions(nodes=("n1", "n2"), concurrency=2, owned=True)
 REFUSED = rx.NoPermissionError("this user has no permissions")
@@ -76,7 +76,7 @@ def test_no_connection_is_used_again_that_may_watch_or_queue(number: int, refuse
 def test_a_push_that_has_begun_is_not_sent_again_elsewhere() -> None:
     connection = Answering(RPUSH=1, RENAMENX=rx.MovedError("1 a:1"))
     with pytest.raises(rx.TryAgainError):
-        applied(Queue(OPTIONS), connection, "push", [0, 0], "RENAMENX")
+        applied(RedisQueue(OPTIONS), connection, "push", [0, 0], "RENAMENX")
 
 
 def test_a_redirected_client_asks_again_after_discard() -> None:

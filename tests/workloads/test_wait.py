@@ -10,12 +10,12 @@ import pytest
 
 from harness import pipeline
 from harness.pipeline import execute
+from harness.redis.bindings.sessions import MOVED
+from harness.redis.bindings.write_variants import EXEC, WOKEN
 from harness.redis.client import WrongReply
 from harness.redis.workloads.wait import _check_positions
-from harness.redis.workloads.write_variants import EXEC, WOKEN
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.workloads.sessions import MOVED
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds

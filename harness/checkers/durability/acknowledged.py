@@ -43,6 +43,14 @@ class TellsDependencies(Traced, Protocol):
 
 
 @runtime_checkable
+class Appending(Protocol):
+    """A workload with append-only lists. `shown` has the effects whose action is `append_action` in
+    the order in which they were executed."""
+
+    append_action: str
+
+
+@runtime_checkable
 class Separable(Protocol):
     """A workload whose reads return lists of what was written."""
 
@@ -136,6 +144,7 @@ class _Confirmations:
         """Yield the effects that acknowledged writes and final reads observed, each with the index
         of the reply. Record the order of the list elements in all replies."""
         workload, final = self._workload, recorded.final_index
+        append = workload.append_action if isinstance(workload, Appending) else None
         for p in recorded.primary_pairs:
             if p.type != "ok" or p.done is None:
                 continue
@@ -144,7 +153,7 @@ class _Confirmations:
                 yield from ((p.done.index, effect) for effect in shown)
             last: dict[str, Effect] = {}
             for effect in shown:
-                if effect[0] == "RPUSH":
+                if effect[0] == append:
                     if effect[1] in last:
                         self._before.setdefault(effect, last[effect[1]])
                     last[effect[1]] = effect

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.operations import Op
-from harness.redis.bindings import old_keys
+from harness.redis.bindings import log_claims, old_keys
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
-from harness.workloads.base import WorkloadOptions, log_claims
+from harness.workloads.base import WorkloadOptions
 from harness.workloads.register import Register
 
 _CAS = """

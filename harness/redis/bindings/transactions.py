@@ -14,12 +14,11 @@ from typing import Any
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.aborts import AbortedForAReason
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.redis.bindings import transaction_scripts
+from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
     ABORTED,
     APART,
@@ -35,8 +34,9 @@ from harness.redis.bindings.transaction_commands import (
     in_pipeline,
     send_watched,
 )
+from harness.redis.checkers.aborts import AbortedForAReason
 from harness.redis.client import Form, RedisConnection, replies, whole_transaction, with_role
-from harness.workloads.base import WorkloadOptions, log_claims
+from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
 from harness.workloads.rw_register import RwRegister
 from harness.workloads.transactions import KEYS, READS_PERCENT, ReadsAndWrites, TransactionWorkload
@@ -225,6 +225,7 @@ class RedisListAppend(ListAppend, RedisTransactions):
     """Lists grow by RPUSH or LMOVE."""
 
     minimum: Mapping[str, int] = {"read": 5, "txn": 20, "script": 5}
+    append_action = "RPUSH"
 
     def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
         group, steps = op.value

@@ -7,7 +7,6 @@ from bisect import bisect_left
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.checkers.durability.commit_time import SlowSyncs
 from harness.checkers.durability.promotions import terms_of_primaries
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
@@ -17,6 +16,7 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.redis.checkers.commands import as_unknown, shown, told, unchecked_after_writes
+from harness.redis.checkers.commit_time import SlowSyncs
 from harness.redis.checkers.dialogue_actions import (
     FLUSHES,
     UNKNOWN,

@@ -16,7 +16,6 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import (
     AnyOf,
     Context,
@@ -31,6 +30,7 @@ from harness.generators import (
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
+from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import (
     SILENT,
     LinearizableCommands,
@@ -49,7 +49,8 @@ from harness.redis.workloads.command_arguments import HOMES, STRINGS, chance, pi
 from harness.redis.workloads.command_generator import LONG_TIMES, NO_COUNTS, SOON, Counts, Drawer
 from harness.redis.workloads.command_server import ask_server, loop_ms, model_of, plain_reply
 from harness.redis.workloads.command_watch import ROUTING, draw_watched, send_watched
-from harness.workloads.base import WorkloadOptions, log_claims, try_again
+from harness.workloads.base import WorkloadOptions, try_again
+from harness.workloads.keyed import KeyedWorkload
 
 GROUP = 4  # workers per group of keys
 OPERATIONS_A_GROUP = 400
@@ -176,20 +177,17 @@ class View(msgspec.Struct, frozen=True):
 KINDS = ("read", "write", "script", "watched")
 
 
-class CommandsWorkload:
+class CommandsWorkload(KeyedWorkload):
     """Claim: all replies are linearizable with respect to a single server of the same version."""
 
     name = "commands"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read"})
     blind = frozenset(KINDS)
-    protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {"script": "plain-script", "watched": "exec"}
     minimum: Mapping[str, int] = {"read": 20, "write": 20}
 
     def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
-        self._used: dict[int, None] = {}
+        super().__init__(options)
         self._known: dict[int, Any] = {}  # the last state of each group
         self._model = model_of(options.server)
         self._ahead_ms = 0.0  # of the server's clock, from the event loop's
@@ -200,7 +198,7 @@ class CommandsWorkload:
         """Read the server's version, its clock and the documentation of its commands."""
         self._model, every, clustered, self._ahead_ms = await ask_server(connection, self.name)
         # Where slots move, a cluster's scripts may not find keys that they don't declare.
-        if clustered and "fenced" not in self._options.promises:
+        if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._spreads = not clustered
         self._drawer = Drawer(self._model, every)
@@ -287,7 +285,7 @@ class CommandsWorkload:
         if look is not None:
             words = self._drawer.look(known, names[look], time_ms)
             return kind_of(words, reads=True), words, None
-        share, reads = rng.random() * 100, chance(rng, self._options.reads_or(READS_PERCENT))
+        share, reads = rng.random() * 100, chance(rng, self.options.reads_or(READS_PERCENT))
         if self.is_of_fields(group):
             drawn = self._of_fields.draw(
                 rng, known, names, reads=reads, time_ms=time_ms, times=SOON, counts=counts
@@ -335,10 +333,10 @@ class CommandsWorkload:
     # --- the workload
 
     def generator(self) -> Generator:
-        groups = max(1, self._options.concurrency // GROUP)
+        groups = max(1, self.options.concurrency // GROUP)
         parts = []
         for first in range(groups):
-            workers = sum(1 << w for w in range(first, self._options.concurrency, groups))
+            workers = sum(1 << w for w in range(first, self.options.concurrency, groups))
             left = self.operations_of(first)
             parts.append(On(workers, Commands(self, first, groups, left, self.nothing)))
         return AnyOf(tuple(parts))
@@ -347,7 +345,7 @@ class CommandsWorkload:
         """Return the keys of a group: of one slot, or of several where the server allows it."""
         several = self._spreads and group % SPREAD_GROUPS == SPREAD_GROUPS - 1
         tag = f"{group}:" if several else f"{{{group}}}"
-        return tuple(f"{self._options.prefix}{tag}{k}" for k in range(KEYS))
+        return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS))
 
     def final(self) -> Generator | None:
         """Read the type of every key, and all of the keys of the newest groups."""
@@ -357,10 +355,10 @@ class CommandsWorkload:
                     "read", [group, [["TYPE", name], None]]
                 )
             )
-            for group in sorted(self._used)
+            for group in sorted(self.used)
             for name in self._names(group)
         ]
-        newest = [group for group in sorted(self._used)[-FINAL_GROUPS:] if group in self._known]
+        newest = [group for group in sorted(self.used)[-FINAL_GROUPS:] if group in self._known]
         tries += [
             try_again(lambda group=group, words=words: View(self, group, words))  # type: ignore[misc]
             for group in newest
@@ -374,7 +372,7 @@ class CommandsWorkload:
         return {
             "linearizable": linearizable,
             "unlike-the-model": UnlikeTheModel(linearizable),
-            **log_claims(self, self._options),
+            **log_claims(self, self.options),
         }
 
     def keys_of(self, op: Op) -> list[str]:
@@ -382,7 +380,6 @@ class CommandsWorkload:
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, (words, _, *times) = op.value
-        self._used.setdefault(group)
         reply: Any
         if op.f == "watched":
             reply, role = await send_watched(connection, words, self._model.bytes_of)
@@ -418,13 +415,6 @@ class CommandsWorkload:
             return False if op.f == "read" else None
         always = words[0] in ALWAYS_WRITE or (words[0] == "SET" and len(words) == 3)
         return True if always and not isinstance(reply, list | tuple) else None
-
-    def effects(self, op: Op) -> list[tuple[str, ...]]:
-        """Return nothing: equal commands recur, so the log is audited only as a whole."""
-        return []
-
-    def shown(self, op: Op) -> list[tuple[str, ...]]:
-        return []
 
 
 def _expire(group: int) -> bool:

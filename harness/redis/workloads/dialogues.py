@@ -21,7 +21,6 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.errors import UsageError
 from harness.generators import NANOS, Context, Delay, Generator, invocation
 from harness.generators import Step as Next
@@ -41,15 +40,16 @@ from harness.history.dialogues import (
     transcript_of,
 )
 from harness.history.operations import Op, Pair
+from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import error_in
 from harness.redis.checkers.dialogue_actions import FLUSHES
 from harness.redis.checkers.dialogues import ExplainedDialogues, UnlikeInDialogues
-from harness.redis.client import Form, RedisConnection, WrongReply
+from harness.redis.client import RedisConnection, WrongReply
 from harness.redis.workloads.command_server import ask_server, model_of
 from harness.redis.workloads.dialogue_generator import Author, Drawers, Features, drawers_of
 from harness.redis.workloads.dialogue_player import LONGEST_S, Player
 from harness.topology import slot_of
-from harness.workloads.base import WorkloadOptions, log_claims
+from harness.workloads.base import Workload, WorkloadOptions
 
 EVERY_NS: Final = NANOS // 40  # at most: a dialogue has some thirty commands
 # Of each so many dialogues, those that may have FLUSHALL, and loops.
@@ -72,14 +72,11 @@ class Conversations(msgspec.Struct, frozen=True):
         return self
 
 
-class Dialogues:
+class Dialogues(Workload):
     """Claim: one server could have given all replies of a dialogue, over all its connections; none
     shows a write before that could be durable."""
 
     name = "dialogues"
-    depends_on: frozenset[Disturbance] = frozenset()
-    reads: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = {}
     minimum: Mapping[str, int] = {"dialogue": 10}
     least_timeout_s = LONGEST_S + 0.5
 
@@ -93,7 +90,7 @@ class Dialogues:
             raise UsageError(
                 "--workload dialogues does not support --write-concern; remove that option"
             )
-        self._options = options
+        super().__init__(options)
         self._model = model_of(options.server)
         self._drawers: Mapping[str, Drawers] = {}
         self._ahead_ms = 0.0  # of the server's clock, from the event loop's
@@ -116,34 +113,31 @@ class Dialogues:
         """Return a dialogue. Where replicas need not refuse, each line ends with ROLE."""
         features = Features(
             strangers=self._is_fenced,
-            replicas="replica-prefixes" in self._options.promises,
-            flushes=number % PERIOD in FLUSHING and self._options.owned and self._is_fenced,
+            replicas="replica-prefixes" in self.options.promises,
+            flushes=number % PERIOD in FLUSHING and self.options.owned and self._is_fenced,
             loops=number % PERIOD in LOOPING,
-            moving=self._options.moving,
+            moving=self.options.moving,
         )
         steps = Author(rng, self._model, self._drawers, features).draw()
         lines = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
         return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in lines)]
 
-    def final(self) -> Generator | None:
-        return None  # each dialogue ends with a look at its keys
-
     def claims(self) -> dict[str, Checker]:
-        promises = self._options.promises
+        promises = self.options.promises
         explained = ExplainedDialogues(
             self._model, logged="log" in promises, closes="closes-when-down" in promises
         )
         return {
             "dialogues": explained,
             "unlike-the-model": UnlikeInDialogues(explained),
-            **log_claims(self, self._options),
+            **log_claims(self, self.options),
         }
 
     def keys_of(self, op: Op) -> list[str]:
         return [self._name(key, op) for key in KEYS]
 
     def _name(self, key: str, op: Op) -> str:
-        return self._options.prefix + key.replace("}", f"{op.value[0]}}}")
+        return self.options.prefix + key.replace("}", f"{op.value[0]}}}")
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         lender, number, steps = connection.lender, op.value[0], steps_of(op.value)

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.models.set import Set
-from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role, with_roles
-from harness.workloads.base import WorkloadOptions, effects_by_way, final_reads, log_claims
+from harness.redis.bindings import log_claims
+from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
+from harness.workloads.base import Workload, WorkloadOptions, effects_by_way, final_reads
 
 READS_PERCENT = 60
 KEYS = 24  # that exist at a time, about
@@ -61,24 +61,22 @@ class KeysComeAndGo(msgspec.Struct, frozen=True):
         return replace(self, live=(*self.live, op.value[1]))
 
 
-class Keyspace:
+class Keyspace(Workload):
     """Claim: creations and deletions of keys, and the answers of EXISTS, KEYS, SCAN, DBSIZE and
     RANDOMKEY, are linearizable. It needs servers that have no other keys."""
 
     name = "keyspace"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset(QUESTIONS)
     blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
     protected: frozenset[str] = frozenset()
-    forms: Mapping[str, Form] = {}
     minimum: Mapping[str, int] = {"add": 10, "remove": 10, "read": 10}
 
     def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
+        super().__init__(options)
         self._prefix = f"{options.prefix}{{k}}"
 
     def generator(self) -> Generator:
-        return KeysComeAndGo(self._options.reads_or(READS_PERCENT))
+        return KeysComeAndGo(self.options.reads_or(READS_PERCENT))
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Refuse servers that have other keys: KEYS would block them, and DBSIZE counts them."""
@@ -93,7 +91,7 @@ class Keyspace:
         return final_reads([ALL])
 
     def claims(self) -> dict[str, Checker]:
-        return {"linearizable": Linearizable(Set()), **log_claims(self, self._options)}
+        return {"linearizable": Linearizable(Set()), **log_claims(self, self.options)}
 
     def had_effect(self, recorded: Recorded) -> Mapping[str, int]:
         """Return how often KEYS and SCAN returned keys."""
@@ -135,7 +133,7 @@ class Keyspace:
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         element = op.value[1]
         if op.f == "add":
-            stored = self._options.values.stored(element)
+            stored = self.options.values.stored(element)
             replies.ok("SET", await connection.call("SET", self._name(element), stored))
             return op.completed("ok")
         if op.f == "remove":

@@ -10,7 +10,6 @@ import redis.exceptions as rx
 from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.generators import (
     NANOS,
     AnyOf,
@@ -24,6 +23,7 @@ from harness.generators import (
     shares,
 )
 from harness.history.operations import Op
+from harness.redis.bindings import log_claims
 from harness.redis.checkers.pubsub import IN_VAIN, PUBLISHES, Messages, channel_of
 from harness.redis.client import (
     Form,
@@ -35,7 +35,8 @@ from harness.redis.client import (
     with_role,
 )
 from harness.redis.workloads.subscriber import SLACK_S, Listener
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+from harness.workloads.base import WorkloadOptions
+from harness.workloads.keyed import KeyedWorkload
 
 KEY_LIFE_NS: Final = 2 * NANOS
 LIVE_KEYS: Final = 2
@@ -87,13 +88,12 @@ class Listens(msgspec.Struct, frozen=True):
         return self
 
 
-class MessagesOfChannels:
+class MessagesOfChannels(KeyedWorkload):
     """Claim: subscribers hear what was published, once, in order, while they are subscribed, and
     nothing of transactions that did not happen. Where messages come from a log, nobody misses one.
     """
 
     name = "messages"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"listen", "read"})
     forms: Mapping[str, Form] = {
         "publish-exec": "exec", "publish-script": "plain-script", IN_VAIN: "exec",
@@ -102,9 +102,8 @@ class MessagesOfChannels:
     least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * SLACK_S
 
     def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
+        super().__init__(options)
         self._values = options.values
-        self._used: dict[int, None] = {}
         self._commands = ["SUBSCRIBE", "PSUBSCRIBE"]
         # A user who may not begin a transaction would publish what is to be given up.
         self._has_multi = options.owned
@@ -119,28 +118,25 @@ class MessagesOfChannels:
             self._commands.append("SSUBSCRIBE")
 
     def generator(self) -> Generator:
-        n = self._options.concurrency
+        n = self.options.concurrency
         publishers = sum(1 << worker for worker in shares(n, 100 - LISTENERS_PERCENT))
         commands = tuple(dict.fromkeys(PUBLISHES[each] for each in self._commands))
         publishes = Delay(Publishes(commands), PUBLISH_EVERY_NS)
-        timeout_s = self._options.timeout_s or self.least_timeout_s
+        timeout_s = self.options.timeout_s or self.least_timeout_s
         most_ms = round(max(0.0, timeout_s - 2 * SLACK_S) * 1000) or LISTEN_MS[0]
-        listens = Listens(self._options.nodes, most_ms)
+        listens = Listens(self.options.nodes, most_ms)
         if n == 1:
             return mix(publishes, listens)
         return AnyOf((On(publishers, publishes), On((1 << n) - 1 & ~publishers, listens)))
 
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
-
     def claims(self) -> dict[str, Checker]:
         return {
-            "messages": Messages(logged="log" in self._options.promises),
-            **log_claims(self, self._options),
+            "messages": Messages(logged="log" in self.options.promises),
+            **log_claims(self, self.options),
         }
 
     def _name(self, key: int) -> str:
-        return f"{self._options.prefix}{{m{key}}}"
+        return f"{self.options.prefix}{{m{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the list of a key."""
@@ -150,11 +146,10 @@ class MessagesOfChannels:
         return f"{self._name(key)}listwatched"
 
     def other_keys(self) -> Iterable[str]:
-        return map(self._watched, self._used)
+        return map(self._watched, self.used)
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
-        self._used.setdefault(key)
         (name,) = self.keys_of(op)
         if op.f == "listen":
             listener = Listener(connection, self._name(key), self._commands, self._values.number)

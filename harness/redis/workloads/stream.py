@@ -19,10 +19,16 @@ from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.points import sometimes
+from harness.redis.bindings.queue import (
+    ABORTED,
+    POP_TIMEOUT_S,
+    RedisQueue,
+    has_command,
+    one_of_several,
+)
 from harness.redis.checkers.stream_deliveries import PendingEntries
 from harness.redis.client import RedisConnection, WrongReply, error_code, replies, with_role
 from harness.workloads.base import WorkloadOptions, effects_by_way
-from harness.workloads.queue import ABORTED, POP_TIMEOUT_S, Queue, has_command, one_of_several
 
 GROUP = "g"
 FIELD = "v"
@@ -94,7 +100,7 @@ def _claim(key: int, entry: int, how: str, consumer: str) -> Op:
     return Op(-1, 0, "invoke", 0, "claim", [key, [entry, consumer, None]], how=how)
 
 
-class Stream(Queue):
+class Stream(RedisQueue):
     """Claims: additions and deliveries are linearizable; every acknowledged entry is delivered to
     the group exactly once, in order, or is still undelivered at the end; entries are pending from
     their delivery until they are acknowledged, for the consumer that got or claimed them last; who
@@ -102,7 +108,7 @@ class Stream(Queue):
     later, and the entries of one are claimed by others."""
 
     name = "stream"
-    reads = Queue.reads | {"look", "next"}
+    reads = RedisQueue.reads | {"look", "next"}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -115,11 +121,11 @@ class Stream(Queue):
         waits."""
         if not await has_command(connection, "XAUTOCLAIM"):
             self._claims = CLAIMS[:1]
-        if self._options.concern is None:
+        if self.options.concern is None:
             await self._prepare_looks(connection)
 
     def generator(self) -> Generator:
-        if self._options.exposes:
+        if self.options.exposes:
             return self._pushes_and_pops(PUSHES)
         follow = partial(what_follows, claims=self._claims)
         share = NEXT_PERCENT if self._looks else 0
@@ -137,7 +143,7 @@ class Stream(Queue):
         return {**super().claims(), "deliveries": PendingEntries(self.holder)}
 
     def _name(self, key: int) -> str:
-        return f"{self._options.prefix}{{x{key}}}"
+        return f"{self.options.prefix}{{x{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
         return [self._name(op.value[0])]
@@ -145,7 +151,6 @@ class Stream(Queue):
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
         (name,) = self.keys_of(op)
-        self._used.setdefault(key)
         if op.f == "waiting":
             return op.completed("ok", value=[key, await self._who_waits(connection)])
         if op.f == "push":
@@ -188,11 +193,11 @@ class Stream(Queue):
     async def _deliver(self, connection: RedisConnection, op: Op, name: str) -> int | None:
         """Return the next entry for the group, None if there is none for a while."""
         consumer = op.how or CONSUMERS[0]
-        names = [name] if self._options.concern else one_of_several(op, name)
+        names = [name] if self.options.concern else one_of_several(op, name)
         command = [
             "XREADGROUP", "GROUP", GROUP, consumer, "COUNT", 1,
-            # See `Queue.prepare` for why it does not wait under a write concern.
-            *([] if self._options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
+            # See `RedisQueue.prepare` for why it does not wait under a write concern.
+            *([] if self.options.concern else ["BLOCK", round(POP_TIMEOUT_S * 1000)]),
             *(["NOACK"] if consumer in WITHOUT_ACKNOWLEDGING else []),
             "STREAMS", *names, *[">"] * len(names),
         ]  # fmt: skip

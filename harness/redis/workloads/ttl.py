@@ -20,9 +20,10 @@ from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
+from harness.redis.bindings import log_claims
 from harness.redis.checkers.ttl import LinearizableExpiry, TimesToLive
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
-from harness.workloads.base import WorkloadOptions, beside, effects_by_way, final_reads, log_claims
+from harness.workloads.base import Workload, WorkloadOptions, beside, effects_by_way, final_reads
 
 READS_PERCENT = 80
 LEFT_PERCENT = 15  # of the reads ask how long a key lives yet
@@ -73,7 +74,7 @@ class SetsAndReads(msgspec.Struct, frozen=True):
         return self
 
 
-class Ttl:
+class Ttl(Workload):
     """Claims: sets, reads and expiries are linearizable; a key has its value from its set to its
     deadline, as far as the clocks allow, and none after it, whatever else writes to it; it does not
     reappear; the time that is left to it leads to that deadline."""
@@ -87,15 +88,15 @@ class Ttl:
     minimum: Mapping[str, int] = {"set": 20, "read": 20}
 
     def __init__(self, options: WorkloadOptions) -> None:
-        self._options = options
+        super().__init__(options)
         self._values = options.values
         self._acknowledged: list[int] = []
 
     def generator(self) -> Generator:
         # A deadline is certain within twice what the clocks may err.
-        reach_ms = TTL_MS[1] + 2 * self._options.clock_error_ms + LATE_MS
-        touches = () if self._options.exposes else tuple(TOUCHES)
-        return SetsAndReads(self._options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
+        reach_ms = TTL_MS[1] + 2 * self.options.clock_error_ms + LATE_MS
+        touches = () if self.options.exposes else tuple(TOUCHES)
+        return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
 
     def final(self) -> Generator | None:
         """Read the newest keys whose set was acknowledged: for those absence is conclusive."""
@@ -105,11 +106,11 @@ class Ttl:
         return {
             "ttl": TimesToLive(),
             "linearizable": LinearizableExpiry(),
-            **log_claims(self, self._options),
+            **log_claims(self, self.options),
         }
 
     def _name(self, key: int) -> str:
-        return f"{self._options.prefix}x{key}"
+        return f"{self.options.prefix}x{key}"
 
     def keys_of(self, op: Op) -> list[str]:
         name = self._name(op.value[0])

@@ -16,17 +16,17 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.errors import UsageError
 from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, shares
 from harness.history.operations import Op
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
+from harness.redis.bindings import log_claims, write_variants
+from harness.redis.bindings.write_variants import write_by
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
 from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
-from harness.redis.workloads import write_variants
-from harness.redis.workloads.write_variants import write_by
-from harness.workloads.base import WorkloadOptions, final_reads, log_claims
+from harness.workloads.base import WorkloadOptions
+from harness.workloads.keyed import KeyedWorkload
 
 LIVE_KEYS = 3
 KEY_LIFE_NS = 6 * NANOS
@@ -82,15 +82,12 @@ class Reads(msgspec.Struct, frozen=True):
         return self
 
 
-class Wait:
+class Wait(KeyedWorkload):
     """Claim: the reads and writes of each key are linearizable. What all replicas have is noted in
     the history, see `KeptByReplicas`."""
 
     name = "wait"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read"})
-    blind: frozenset[str] = frozenset()
-    protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = write_variants.FORMS
     minimum: Mapping[str, int] = {"read": 20, "write": 10}
     least_timeout_s = LEAST_TIMEOUT_S
@@ -105,24 +102,20 @@ class Wait:
                 f"--workload wait requires a --timeout of at least {self.least_timeout_s:g} s, "
                 f"because WAIT alone can take {WAIT_MS / 1000:g} s"
             )
-        self._options = options
+        super().__init__(options)
         self._values = options.values
-        self._used: dict[int, None] = {}
         self._members: dict[str, set[str]] = {}  # all nodes that each shard has had
 
     def generator(self) -> Generator:
-        n = self._options.concurrency
-        writers = shares(n, 100 - self._options.reads_or(50))
+        n = self.options.concurrency
+        writers = shares(n, 100 - self.options.reads_or(50))
         bits = sum(1 << worker for worker in writers)
-        return AnyOf((On(bits, Writes(self._options.nodes)), On((1 << n) - 1 & ~bits, Reads())))
-
-    def final(self) -> Generator | None:
-        return final_reads(sorted(self._used))
+        return AnyOf((On(bits, Writes(self.options.nodes)), On((1 << n) - 1 & ~bits, Reads())))
 
     def claims(self) -> dict[str, Checker]:
         return {
             "linearizable": Linearizable(RegisterModel(), of_reads=True),
-            **log_claims(self, self._options),
+            **log_claims(self, self.options),
         }
 
     def wrote(self, op: Op) -> bool:
@@ -136,19 +129,18 @@ class Wait:
 
     def _traced(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
-        return [("SET", f"{self._options.prefix}w{key}", str(value))]
+        return [("SET", f"{self.options.prefix}w{key}", str(value))]
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self._options.prefix}w{op.value[0]}"]
+        return [f"{self.options.prefix}w{op.value[0]}"]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
         (name,) = self.keys_of(op)
-        self._used.setdefault(key)
         if op.f == "read":
             reply, role = await with_role(connection, "GET", name)
             return op.completed("ok", value=[key, self._values.number("GET", reply)], role=role)
-        wanted = max(1, self._options.replicas([name])) if value % 2 else 1
+        wanted = max(1, self.options.replicas([name])) if value % 2 else 1
         most_ms = IMPATIENT_MS if value % IMPATIENT == IMPATIENT - 1 else WAIT_MS
         write = "SET", name, self._values.stored(value)
         commands: list[Sequence[Any]] = [
@@ -185,12 +177,12 @@ class Wait:
             short = f"WAIT reached {reached} of {wanted} replicas"
             why = "WAIT needs a replica, and there is none" if alone else short
             return op.completed("info", error=why)
-        return op.completed("ok", everywhere=self._options.is_everywhere(reached, role, [name]))
+        return op.completed("ok", everywhere=self.options.is_everywhere(reached, role, [name]))
 
     def _most_replicas(self, connection: RedisConnection) -> int | None:
         """Return how many replicas WAIT may count; None if that is not known. Redis counts a
         replica twice that has connected anew, so only a target with a log is held to it."""
-        options = self._options
+        options = self.options
         if not options.owned or "log" not in options.promises or connection.lender is None:
             return None
         for shard in connection.lender.topology().shards:

@@ -8,13 +8,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.checkers.durability.commit_time import EARLY, SlowSyncs
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.environments.protocol import EnvironmentInfo
 from harness.history import History, Op, events
 from harness.history.dialogues import HANG_UP, REFUSED, Heard, Step, Transcript
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
+from harness.redis.checkers.commit_time import EARLY, SlowSyncs
 from harness.redis.checkers.dialogues import OUTLIVED, WRONG, ExplainedDialogues
 from harness.redis.workloads.command_server import model_of
 from tests.support.claims import MS, record

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.datatypes import pending_elements as claim
-from harness.checkers.datatypes.pending_elements import KeptElements, settled
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
 from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
+from harness.redis.checkers import pending_elements as claim
+from harness.redis.checkers.pending_elements import KeptElements, settled
 from tests.support.claims import one_by_one, record
 
 HOLDERS = {"move": "list", "other": "else"}

@@ -9,13 +9,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.blocking_order import over_by, too_many
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
+from harness.redis.checkers.blocking_order import over_by, too_many
 from harness.violations import TYPES, ViolationType
 
 MISSING = TYPES["held-element-lost"]

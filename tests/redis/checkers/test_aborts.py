@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.datatypes.aborts import NEEDLESS, AbortedForAReason
 from harness.history.events import Primaries, operations
 from harness.history.operations import History, Op, OpType
 from harness.history.recorded import Recorded
+from harness.redis.checkers.aborts import NEEDLESS, AbortedForAReason
 
 ERROR = "WATCH abort"
 

@@ -8,7 +8,6 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
-from harness.checkers.durability.commit_time import EARLY, SlowSyncs
 from harness.checkers.durability.ledger import Effect, Ledger, Traced
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.actions import action_text, noun_of_key
@@ -20,6 +19,7 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.models.transactions import in_group
+from harness.redis.checkers.commit_time import EARLY, SlowSyncs
 from harness.violations import TYPES, ViolationType
 
 ID_WORDS = 3  # first words of an effect, which identify it: command, key, value

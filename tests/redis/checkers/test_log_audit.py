@@ -6,8 +6,6 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.durability.commit_time import EARLY
-from harness.checkers.durability.log_audit import LogAudit
 from harness.history import History, Op
 from harness.history.events import (
     DifferentKey,
@@ -19,6 +17,8 @@ from harness.history.events import (
     operations,
 )
 from harness.history.recorded import Recorded
+from harness.redis.checkers.commit_time import EARLY
+from harness.redis.checkers.log_audit import LogAudit
 from harness.violations import counted
 
 

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.datatypes import blocking_order as claim
-from harness.checkers.datatypes.blocking_order import ServedInTurn, over_by, too_many
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
 from harness.history.events import FaultBegan, operations
 from harness.history.recorded import Recorded
+from harness.redis.checkers import blocking_order as claim
+from harness.redis.checkers.blocking_order import ServedInTurn, over_by, too_many
 from tests.support.claims import Row, overlapping
 
 WAITS_MS = 200

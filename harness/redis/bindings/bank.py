@@ -1,0 +1,107 @@
+"""The Redis binding of `bank`. The accounts of a bank are in one hash slot."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import redis.exceptions as rx
+
+from harness.checkers.datatypes.bank import NUMBER, TRANSFERS
+from harness.checkers.verdict import Checker
+from harness.history.operations import Op
+from harness.redis.bindings import log_claims
+from harness.redis.client import (
+    Form,
+    RedisConnection,
+    replies,
+    transaction,
+    whole_transaction,
+    with_role,
+)
+from harness.workloads.bank import BALANCE, Bank
+
+_TRANSFER = """
+local from = tonumber(redis.call('GET', KEYS[1]) or ARGV[1])
+local to = tonumber(redis.call('GET', KEYS[2]) or ARGV[1])
+local amount = tonumber(ARGV[2])
+if from < amount then return {0, from, to} end
+redis.call('SET', KEYS[1], from - amount)
+redis.call('SET', KEYS[2], to + amount)
+redis.call('RPUSH', KEYS[3], ARGV[3])
+return {amount, from - amount, to + amount}
+"""
+
+
+class RedisBank(Bank):
+    """Transfers by WATCH and MULTI (`transfer`), or by a Lua script (`transfer-script`). An account
+    has a key once its balance has changed."""
+
+    other_transfer = "transfer-script"
+    minimum: Mapping[str, int] = {**Bank.minimum, "transfer-script": 10}
+    blind = Bank.blind | {"transfer-script"}
+    forms: Mapping[str, Form] = {
+        "read": "exec", "transfer": "exec", "transfer-script": "plain-script",
+    }  # fmt: skip
+    append_action = "RPUSH"
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        bank, asked = op.value
+        *names, ledger = self.keys_of(op)
+        if op.f == "read":
+            gets = [("GET", name) for name in names]
+            whole = await whole_transaction(connection, *gets, ("LRANGE", ledger, 0, -1))
+            (*found, numbers), role = whole
+            seen: dict[str, Any] = {str(k): _balance(reply) for k, reply in enumerate(found)}
+            seen[TRANSFERS] = self.options.values.numbers("LRANGE", numbers)
+            return op.completed("ok", value=[bank, seen], role=role)
+        pair = names[asked["from"]], names[asked["to"]]
+        number, amount = self.options.values.stored(asked[NUMBER]), asked["amount"]
+        if op.f == "transfer-script":
+            reply = await connection.call(
+                "EVAL", _TRANSFER, 3, *pair, ledger, BALANCE, amount, number
+            )
+            moved, *after = (replies.integer("EVAL", each, least=0)
+                             for each in replies.array("EVAL", reply, length=3))  # fmt: skip
+            return op.completed("ok", value=[bank, {**asked, "amount": moved, "balances": after}])
+        try:
+            return await _transfer(connection, op, pair, ledger, number)
+        except rx.ResponseError:
+            await connection.close()  # it may still watch keys, which would end a later transaction
+            raise
+
+
+async def _transfer(
+    connection: RedisConnection, op: Op, pair: tuple[str, str], ledger: str, number: int | bytes
+) -> Op:
+    """Transfer between two accounts, unless one of them changes meanwhile. `number`: the element
+    for the list of transfers."""
+    bank, asked = op.value
+    amount = asked["amount"]
+    replies.ok("WATCH", await connection.call("WATCH", *pair))
+    reply, role = await with_role(connection, "MGET", *pair)
+    before = [_balance(each) for each in replies.array("MGET", reply, length=2)]
+    if before[0] < amount:
+        replies.ok("UNWATCH", await connection.call("UNWATCH"))
+        seen = {**asked, "amount": 0, "balances": before}
+        return op.completed("ok", value=[bank, seen], role=role)
+    after = [before[0] - amount, before[1] + amount]
+    result, _ = await transaction(
+        connection, *(("SET", name, value) for name, value in zip(pair, after, strict=True)),
+        ("RPUSH", ledger, number),
+    )  # fmt: skip
+    if result is None:
+        return op.completed("fail", error="WATCH abort")
+    *stored, length = result
+    for each in stored:
+        replies.ok("SET", each)
+    replies.integer("RPUSH", length, least=1)
+    return op.completed("ok", value=[bank, {**asked, "balances": after}])
+
+
+def _balance(reply: Any) -> int:
+    stored = replies.number("GET", reply)
+    return BALANCE if stored is None else stored

@@ -1,0 +1,67 @@
+"""The Redis binding of `lock`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from harness.checkers.durability.ledger import Effect
+from harness.checkers.verdict import Checker
+from harness.history.operations import Op
+from harness.points import sometimes
+from harness.redis.bindings import log_claims
+from harness.redis.client import (
+    Form,
+    RedisConnection,
+    replies,
+    with_role,
+)
+from harness.workloads.lock import NOBODY, Lock
+
+_ACQUIRE = """
+if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
+  return redis.call('INCR', KEYS[2])
+end
+return false
+"""
+_RELEASE = """
+if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end
+return 0
+"""
+
+
+class RedisLock(Lock):
+    """A lock is a key with a TTL, and its token a counter. Lua scripts acquire and release it."""
+
+    forms: Mapping[str, Form] = {"acquire": "plain-script", "release": "plain-script"}
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        lock, value = op.value
+        name, token = self.keys_of(op)
+        if op.f == "acquire":
+            owner, lease_ms = self.options.values.stored(value[0]), self.lease_ms
+            granted = await connection.call("EVAL", _ACQUIRE, 2, name, token, owner, lease_ms)
+            if granted is not None:
+                granted = replies.integer("EVAL", granted, least=1)
+            return op.completed("ok", value=[lock, [value[0], granted]])
+        if op.f == "release":
+            owner = self.options.values.stored(value)
+            reply = await connection.call("EVAL", _RELEASE, 1, name, owner)
+            held = replies.integer("EVAL", reply, least=0, most=1)
+            if not held and value != NOBODY:
+                sometimes("an owner released a lock that it had lost")
+            return op.completed("ok", value=[lock, [value, bool(held)]])
+        reply, role = await with_role(connection, "GET", token)
+        return op.completed("ok", value=[lock, replies.number("GET", reply) or 0], role=role)
+
+    def effects(self, op: Op) -> list[Effect]:
+        """Return the SET of an acquire that was, or may have been, granted."""
+        if op.f != "acquire" or (op.type == "ok" and not self.wrote(op)):
+            return []
+        return [("SET", self.keys_of(op)[0], str(op.value[1][0]))]
+
+    def beside(self, op: Op) -> list[Effect]:
+        """Return the token's increment: the script of an acquire is atomic."""
+        return [("INCR", self.keys_of(op)[1])]

@@ -1,0 +1,63 @@
+"""The Redis binding of `replica-reads`.
+
+One transaction appends an element and stores it under a second key, and another reads both keys. If
+they differ, a node has exposed a part of a transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from harness.checkers.durability.ledger import Effect
+from harness.checkers.verdict import Checker
+from harness.history.operations import Op
+from harness.redis.bindings import log_claims
+from harness.redis.client import (
+    Form,
+    RedisConnection,
+    WrongReply,
+    replies,
+    whole_transaction,
+)
+from harness.workloads.keyed import element_of
+from harness.workloads.replica_reads import ReplicaReads
+
+
+class RedisReplicaReads(ReplicaReads):
+    """RPUSH with SET, and LRANGE with GET, each in MULTI."""
+
+    forms: Mapping[str, Form] = {"append": "exec", "read": "exec"}
+    append_action = "RPUSH"
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    def keys_of(self, op: Op) -> list[str]:
+        """Return the list, and the key with its last element."""
+        (name,) = super().keys_of(op)
+        return [name, f"{name}last"]
+
+    def effects(self, op: Op) -> list[Effect]:
+        if op.f != "append":
+            return []
+        return [*super().effects(op), ("SET", self.keys_of(op)[1], str(element_of(op)))]
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        name, last = self.keys_of(op)
+        if op.f == "append":
+            element = self.options.values.stored(value)
+            (reply, answer), _ = await whole_transaction(
+                connection, ("RPUSH", name, element), ("SET", last, element)
+            )
+            replies.ok("SET", answer)
+            length = replies.integer("RPUSH", reply, least=1)
+            return op.completed("ok", value=[key, [value, length]])
+        (reply, stored), role = await whole_transaction(
+            connection, ("LRANGE", name, 0, -1), ("GET", last)
+        )
+        seen = self.options.values.numbers("LRANGE", reply)
+        if self.options.values.number("GET", stored) != (seen[-1] if seen else None):
+            raise WrongReply("EXEC", [seen[-3:], stored], "the last value of the list, as every "
+                             "transaction that appends one stores it, too")  # fmt: skip
+        return op.completed("ok", value=[key, seen], role=role)

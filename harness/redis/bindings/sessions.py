@@ -1,0 +1,83 @@
+"""The Redis binding of `sessions`.
+
+A third of the appends are followed by WAIT. They are sent in several variants, because WAIT must
+count a write however it was made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import redis.exceptions as rx
+
+from harness.checkers.durability.ledger import Effect
+from harness.checkers.verdict import Checker
+from harness.history.operations import Op
+from harness.redis.bindings import log_claims
+from harness.redis.bindings.write_variants import (
+    FORMS,
+    WAYS,
+    WOKEN,
+    move_when_pushed,
+    source_of,
+    write_by,
+)
+from harness.redis.client import (
+    Form,
+    RedisConnection,
+    replies,
+    with_role,
+)
+from harness.redis.client.write_concern import LEAST_TIMEOUT_S, WAIT_MS
+from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
+
+MOVED = 300_000_000  # added to the elements that BLMOVE brings from another list
+
+
+class RedisSessions(Sessions):
+    """RPUSH, WAIT and LRANGE."""
+
+    forms: Mapping[str, Form] = FORMS
+    least_timeout_s = LEAST_TIMEOUT_S
+    append_action = "RPUSH"
+
+    def variants(self) -> tuple[Variant, ...]:
+        # Before Redis 7.2, WAIT does not count the write of a client that had been blocked.
+        woken = [Variant(WOKEN, MOVED)] if "fenced" in self.options.promises else []
+        return (*map(Variant, WAYS), *woken)
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        (name,) = self.keys_of(op)
+        if op.f == "read":
+            reply, role = await with_role(connection, "LRANGE", name, 0, -1)
+            seen = self.options.values.numbers("LRANGE", reply)
+            return op.completed("ok", value=[key, seen], role=role)
+        length, stored = None, self.options.values.stored(value)
+        if op.how == WOKEN:
+            await move_when_pushed(connection, name, value, stored)
+        else:
+            reply = await write_by(connection, op.how, "RPUSH", name, stored)
+            if reply is not None:
+                length = replies.integer("RPUSH", reply, least=1)
+        others = self.options.replicas([name]) if value % WAIT_ONE_IN == 0 else 0
+        everywhere = others > 0 and await self._reached_all(connection, name, others)
+        return op.completed("ok", value=[key, [value, length]], everywhere=everywhere)
+
+    async def _reached_all(self, connection: RedisConnection, name: str, others: int) -> bool:
+        """Return whether WAIT confirmed this connection's writes on all replicas of a key's shard.
+        `others`: the number of these replicas."""
+        try:
+            reached, role = await connection.calls(("WAIT", others, WAIT_MS), ("ROLE",))
+        except rx.RedisError:  # the append was acknowledged, even if WAIT failed
+            await connection.close()
+            return False
+        if isinstance(reached, Exception):
+            return False
+        return self.options.is_everywhere(replies.integer("WAIT", reached, least=0), role, [name])
+
+    def _effect(self, name: str, element: int) -> Effect:
+        return super()._effect(source_of(name, element) if element >= MOVED else name, element)

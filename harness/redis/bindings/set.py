@@ -1,0 +1,41 @@
+"""The Redis binding of `set`.
+
+`contains` is an SMOVE of the element from the set to itself. That changes nothing, and tests that
+the reply to a write exposes only what a read may expose.
+"""
+
+from __future__ import annotations
+
+from harness.checkers.verdict import Checker
+from harness.history.operations import Op
+from harness.redis.bindings import log_claims
+from harness.redis.client import (
+    RedisConnection,
+    replies,
+    with_role,
+)
+from harness.workloads.set import Set
+
+
+class RedisSet(Set):
+    """SADD, SMOVE and SMEMBERS."""
+
+    add_action = "SADD"
+
+    def claims(self) -> dict[str, Checker]:
+        return {**super().claims(), **log_claims(self, self.options)}
+
+    async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
+        key, value = op.value
+        (name,) = self.keys_of(op)
+        if op.f == "add":
+            reply = await connection.call("SADD", name, self.options.values.stored(value))
+            added = replies.integer("SADD", reply, least=0, most=1)
+            return op.completed("ok", value=[key, [value, bool(added)]])
+        if op.f == "contains":
+            reply = await connection.call("SMOVE", name, name, self.options.values.stored(value))
+            inside = replies.integer("SMOVE", reply, least=0, most=1)
+            return op.completed("ok", value=[key, [value, bool(inside)]])
+        reply, role = await with_role(connection, "SMEMBERS", name)
+        seen = sorted(self.options.values.numbers("SMEMBERS", reply))
+        return op.completed("ok", value=[key, seen], role=role)

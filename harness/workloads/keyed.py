@@ -1,0 +1,98 @@
+"""Base classes for workloads whose operations each act on one numbered key."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from functools import cache
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.checkers.durability.ledger import Effect
+from harness.generators import Generator
+from harness.history.operations import Op
+from harness.workloads.base import Workload, WorkloadOptions, final_reads, is_list
+
+Results = Mapping[str, tuple[Any, str]]  # by kind of operation: a type, and its description
+
+
+class KeyedWorkload(Workload):
+    """A workload with values [key, argument] and completions [key, result]. It reads every used key
+    after the faults are healed.
+
+    Attributes:
+        results: The format of the results that a client must return.
+        blind: See `TellsDependencies`.
+        protected: See `TellsDependencies`.
+    """
+
+    results: Results = {}
+    blind: frozenset[str] = frozenset()
+    protected: frozenset[str] = frozenset()
+
+    def on_send(self, op: Op) -> None:
+        self.used.setdefault(op.value[0])
+
+    def final(self) -> Generator | None:
+        return final_reads(sorted(self.used))
+
+    def malformed(self, op: Op, value: Any) -> str | None:
+        kind, description = self.results.get(op.f, (Any, "..."))
+        expected = f"[{op.value[0]}, {description}]"
+        if not is_list(value, 2) or value[0] != op.value[0]:
+            return expected
+        try:
+            msgspec.convert(value[1], kind)
+        except msgspec.ValidationError:
+            return expected
+        return None
+
+    def effects(self, op: Op) -> list[Effect]:
+        """See `Traced`. By default, writes cannot be told apart."""
+        return []
+
+    def shown(self, op: Op) -> list[Effect]:
+        return []
+
+
+class ListWorkload(KeyedWorkload):
+    """A workload that appends unique elements to lists, and reads whole lists. The list is the
+    first of `keys_of`."""
+
+    reads = frozenset({"read"})
+    results: Results = {
+        "append": (tuple[int, int | None], "[element, the new length or None]"),
+        "read": (list[int], "a list of elements"),
+    }
+    append_action = "append"
+
+    def __init__(self, options: WorkloadOptions) -> None:
+        super().__init__(options)
+        self._appended = cache(self._effect)  # reads repeat the same elements many times
+
+    def wrote(self, op: Op) -> bool:
+        return op.f == "append"
+
+    def effects(self, op: Op) -> list[Effect]:
+        if op.f != "append":
+            return []
+        return [self._appended(self.keys_of(op)[0], element_of(op))]
+
+    def shown(self, op: Op) -> list[Effect]:
+        name = self.keys_of(op)[0]
+        return [self._appended(name, each) for each in op.value[1]] if op.f == "read" else []
+
+    def without(self, op: Op, effects: Set[Effect]) -> Op:
+        key, elements = op.value
+        shown = zip(elements, self.shown(op), strict=True)
+        return replace(op, value=[key, [each for each, effect in shown if effect not in effects]])
+
+    def _effect(self, name: str, element: int) -> Effect:
+        return self.append_action, name, str(element)
+
+
+def element_of(op: Op) -> Any:
+    """Return the element that a write inserts, from its invocation or its completion."""
+    value = op.value[1]
+    return value[0] if isinstance(value, list) else value
