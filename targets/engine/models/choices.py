@@ -175,8 +175,9 @@ def _popped(keyspace: Keyspace, sent: Sent) -> bool:
     if not all(type(member) is str for member in taken):
         return False
     if (held and not sent.known) or any(map(is_shortened, taken)):
-        keyspace.forget(sent.keys, sent.entry.name)
-    if not sent.known or command[1] in keyspace.unknown:
+        keyspace.forget_effect(sent, sent.entry.name)
+        return True
+    if not sent.known:
         return True
     members = {member.encode("latin-1", "replace") for member in taken}
     if len(members) != min(len(held), wanted) or not all(m in held for m in members):

@@ -26,6 +26,7 @@ from targets.engine.models.choices import (
 )
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
 from targets.engine.models.expiry import has_due_fields, run_with_due_fields
+from targets.engine.models.guesses import Guesses
 from targets.engine.models.listings import LISTINGS, differences
 from targets.engine.models.protocol import NEVER_MS, Sent
 from targets.engine.models.replies import (
@@ -111,6 +112,8 @@ class Keyspace:
         self.skipped: set[str] = set()  # the commands of which some reply was not compared
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
         self.partial_scripts: list[Any] | None = None  # if a list, it receives each `PartialScript`
+        self.guesses: Guesses | None = None
+        self.guessed: list[Any] = []  # the replies to the writes whose effect was guessed
         self.expected: tuple[Any, Any] | None = None  # the last compared command, and its reply
         self.lapsed = 0
         self.clustered = False
@@ -127,6 +130,9 @@ class Keyspace:
         """Execute an operation; return whether its reply is right. If not, the keys that it has
         written are of no use any more."""
         words, seen, called, returned = value
+        if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
+            self.apply(encoded(words), (called, returned))
+            return True
         if f == OTHER:
             self.forget(map(bytes_of, seen or ()), str(words[0]).upper())
             self.has_unnamed_keys = True
@@ -313,7 +319,11 @@ class Keyspace:
             # It caches its result in the key, except in a read-only script and on a node that has
             # just become a replica.
             strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
-            self.forget(strings, "PFCOUNT in a script")
+            variant = self.guesses and self.guesses.variant(entry.name, command[1])
+            if variant is None:
+                self.forget(strings, "PFCOUNT in a script")
+            elif variant == 0:
+                self.run(decoded(command), None, False, times)
 
     def skip(self, sent: Sent) -> bool:
         """Accept a command that cannot be followed; the keys that it may write become unknown."""
@@ -323,8 +333,12 @@ class Keyspace:
         return True
 
     def forget_effect(self, sent: Sent, why: str) -> None:
-        """Make the keys unknown that a write may have changed, unless its reply shows them."""
+        """Make the keys unknown that a write may have changed, unless its reply shows them or
+        its effect is guessed."""
         name = sent.entry.name
+        if self.guesses is not None and (reply := self.guesses.execute(self, sent)):
+            self.guessed += reply
+            return
         keys = destinations(name, sent.keys)
         self.forget(keys, why)
         if sent.known and sent.seen == 0 and (name.endswith("STORE") or name == "SORT"):

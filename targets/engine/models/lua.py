@@ -140,6 +140,8 @@ class Interpretation(Call):
         as for an ACL, or because of SCRIPT KILL."""
         if self._trace is not None:
             self.diverged = self.diverged and len(self.executed) < len(self._trace)
+        elif self._source.sequential and not self.executed:
+            return  # it has neither a command to refuse nor a loop to kill
         elif self.stopped is None and not isinstance(self.reply, Error):
             self._next_site = 0  # none of its writes is certain
             self._stop("an error in a script")

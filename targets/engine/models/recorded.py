@@ -8,7 +8,8 @@ have expired, both states are possible, which saves an operation for each time t
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
@@ -21,6 +22,7 @@ from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, 
 from targets.engine.models.choices import replaced_key
 from targets.engine.models.commands import modelled_commands
 from targets.engine.models.direct import Direct
+from targets.engine.models.guesses import Guesses
 from targets.engine.models.keyspace import FLUSHES, OTHER, Copy, Keyspace, Watch
 from targets.engine.models.lua import FirstCommand, keys_named
 from targets.engine.models.parts import Differences, differences
@@ -71,6 +73,7 @@ class RecordedCommands(EngineModel):
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
         self._programs = Programs(self._commands, {})
         self._transfers = Transfers()
+        self._guesses: Guesses | None = None
 
     @property
     def unjudged(self) -> list[str]:
@@ -89,6 +92,16 @@ class RecordedCommands(EngineModel):
         self._transfers = Transfers()
         self.forget_steps()
         return self._transfers
+
+    @contextmanager
+    def guessing(self) -> Iterator[Guesses]:
+        """Return a context in which new keyspaces guess effects instead of forgetting keys."""
+        self._guesses = Guesses()
+        try:
+            yield self._guesses
+        finally:
+            self._guesses = None
+            self.new_transfers()  # the transferred values and cached steps depend on the guesses
 
     def forget_steps(self) -> None:
         """Empty the cache of steps, whose results depend on the transferred values."""
@@ -225,7 +238,7 @@ class RecordedCommands(EngineModel):
         """Return an empty database, to be changed in place; some keys may hold anything."""
         made = ScriptedKeyspace(self.version, self.slack_ms, unknown)
         made.clustered, made.shared = self.clustered, self.shared
-        made.programs, made.transfers = self._programs, self._transfers
+        made.programs, made.transfers, made.guesses = self._programs, self._transfers, self._guesses
         return made
 
     def direct(self, keyspace: Keyspace) -> Direct:
@@ -335,7 +348,7 @@ class RecordedCommands(EngineModel):
         made = ScriptedKeyspace(
             self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
-        made.programs, made.transfers = self._programs, self._transfers
+        made.programs, made.transfers, made.guesses = self._programs, self._transfers, self._guesses
         thaw(made.state, items, changing=changing)
         return made
 

@@ -4,7 +4,7 @@ The interpretation of a script stops at the first result that the data does not 
 wrong guess would be a false positive. Here the script continues with a value that a correct server
 could have returned: a time during the call, some order of a set, the engine's reply to any command.
 If it then issues exactly the traced commands and returns the recorded reply, the model's data
-explains everything that it did. A failure proves nothing, and no guess changes the model's keys.
+explains everything that it did. A failure proves nothing, and the model's keys do not change.
 """
 
 from __future__ import annotations
@@ -123,14 +123,18 @@ class _Reproduction(Interpretation):
         before = {key: keyspace.copy(key) for key in keys}
         reply = Call.run(self, command)
         keyspace.put_back(before)
+        keyspace.guessed.clear()
         keyspace.apply(command, self._times)
-        # A guess about an effect, as of SPOP, could contradict what later commands show.
+        if keyspace.guessed:
+            reply = keyspace.guessed[-1]
+        # A result that implies an effect, as of SPOP, must be the one that later commands check.
         if entry.write and not keyspace.unknown.isdisjoint(keys):
             is_possible = False
         if name in _STORING and reply == "OK" and keyspace.unknown.isdisjoint(keys):
             is_possible = True  # it has replaced the values without reading them
         if name.startswith("SORT") and reads_other_keys(decoded(command)):
             is_possible = False
+            keyspace.forget(keys[1:])
         if is_possible and not isinstance(reply, BadSyntax):
             return reply
         self._without_result(command, site)

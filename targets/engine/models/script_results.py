@@ -22,7 +22,6 @@ class PartialScript:
 
     Attributes:
         call: The command that called it.
-        results: The keys and the predicted result of each of its commands; None if not known.
     """
 
     def __init__(
@@ -39,11 +38,15 @@ class PartialScript:
         self.call = value[0]
         self._keyspace, self._value, self._known = keyspace, value, known
         self._program, self._trace, self._before = program, trace, before
-        self.results: Sequence[tuple[Sequence[bytes], str | None]] = (
-            [*_predicted(self._scratch(), trace.commands, program and program.text, value[2])]
-            if trace
-            else [([*before, *keyspace.used], None)]
-        )
+        self._keys = [*before, *keyspace.used]
+
+    @cached_property
+    def results(self) -> Sequence[tuple[Sequence[bytes], str | None]]:
+        """The keys and the predicted result of each of its commands; None if it is not known."""
+        if self._trace is None:
+            return [(self._keys, None)]
+        text = None if self._program is None else self._program.text
+        return [*_predicted(self._scratch(), self._trace.commands, text, self._value[2])]
 
     @cached_property
     def is_reproducible(self) -> bool:
@@ -56,6 +59,7 @@ class PartialScript:
     def _scratch(self) -> Keyspace:
         scratch = Keyspace(self._keyspace.state.version, self._keyspace.slack_ms)
         scratch.put_back(self._before)
+        scratch.guesses = self._keyspace.guesses
         return scratch
 
 

@@ -120,7 +120,9 @@ class ScriptedKeyspace(Keyspace):
         if declared is None or self._was_refused(command, seen, trace, program):
             return True
         self._named = declared if trace is None else trace.keys
-        before = {} if self.partial_scripts is None else {k: self.copy(k) for k in self._named}
+        is_needed = self.partial_scripts is not None or self.guesses is not None
+        before = {key: self.copy(key) for key in self._named} if is_needed else {}
+        guessed = len(self.guessed)
         done = None
         if program is not None and not (trace and trace.shortened):
             done = Interpretation(self, program, trace and trace.commands, times, self.note_use)
@@ -132,10 +134,11 @@ class ScriptedKeyspace(Keyspace):
         self.script_runs[words, times] = ScriptRun(executed, is_partial)
         if done and self._contradicts(done, words, seen, known, traced=trace is not None):
             return False
-        if is_partial and self.partial_scripts is not None:
-            self.partial_scripts.append(
-                PartialScript(self, (words, seen, *times), program, trace, before, known=known)
-            )
+        script = None
+        if is_partial and is_needed:
+            script = PartialScript(self, (words, seen, *times), program, trace, before, known=known)
+            if self.partial_scripts is not None:
+                self.partial_scripts.append(script)
         if trace is not None:
             self._apply_trace(trace, len(done.executed) if done else 0, times)
         elif name.endswith("_RO"):
@@ -146,7 +149,8 @@ class ScriptedKeyspace(Keyspace):
             if known and not is_error(seen):
                 done.finish_unconditional(declared)
             self._give_up(done.writable(declared), done.stopped)
-        return True
+        # A guess must also explain what the script did with the result.
+        return script is None or len(self.guessed) == guessed or script.is_reproducible
 
     def _was_refused(
         self, command: Command, seen: Any, trace: Trace | None, program: Program | None

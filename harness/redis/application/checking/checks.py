@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -39,6 +40,7 @@ from harness.redis.application.checking.formatting import (
     describe_reply,
     key_text,
 )
+from harness.redis.application.checking.guessing import improved_coverage
 from harness.redis.application.checking.loss_summary import (
     key_groups,
     longevity,
@@ -125,7 +127,8 @@ class Analyzer:
         faults = [p.invoke.time for p in acts if p.invoke.f.startswith("start-")]
         failovers = Failovers(model, changes, faults)
         search = Search(model)
-        coverage = WriteCoverage(model, risk_windows(recorded, {"read"}))
+        windows = risk_windows(recorded, {"read"})
+        coverage = WriteCoverage(model, windows)
         streamed = verified or Verified()
         analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
         for operations, unknown in _prepared(recorded, model, seen):
@@ -142,6 +145,10 @@ class Analyzer:
             self._explain(analysis, operations, unknown)
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _observed(operations, model)
+        if not search.found.count:
+            prepare = partial(_prepared, recorded, model, seen)
+            size = len(recorded.primary_pairs)
+            analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
         return analysis
 
     def _explain(self, analysis: Analysis, operations: list[Done], unknown: set[bytes]) -> None:

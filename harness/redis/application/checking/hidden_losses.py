@@ -174,6 +174,7 @@ class _Simulation:
             self._end(loss, is_hidden=True)
             return
         op, scratch = step.op, self._model.keyspace()
+        scratch.guesses = None  # a contradiction must hold for every choice of the server
         scratch.put_back({key: loss.values.get(key, copy) for key, copy in step.before.items()})
         scripts: list[PartialScript] = []
         scratch.partial_scripts = scripts

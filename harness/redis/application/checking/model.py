@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from harness.models.base import Model
@@ -13,11 +14,14 @@ class PartialScript(Protocol):
 
     Attributes:
         call: The command that called it.
-        results: The keys and the predicted result of each of its commands; None if not known.
     """
 
     call: Hashable
-    results: Sequence[tuple[Sequence[bytes], str | None]]
+
+    @property
+    def results(self) -> Sequence[tuple[Sequence[bytes], str | None]]:
+        """The keys and the predicted result of each of its commands; None if it is not known."""
+        ...
 
     @property
     def is_reproducible(self) -> bool:
@@ -46,6 +50,7 @@ class Keyspace(Protocol):
     unbounded: bool
     skipped: set[str]  # the commands of which some reply was not compared
     script_runs: dict[Any, Any]  # (commands, is_partial), by a call's arguments and times
+    guesses: Guesses | None
     partial_scripts: list[PartialScript] | None  # if a list, it receives the executed ones
     expected: tuple[Any, Any] | None  # the last compared command, and the model's reply
 
@@ -132,6 +137,20 @@ class Transfers(Protocol):
         ...
 
 
+class Guesses(Protocol):
+    """Possible effects for the writes that leave a choice to the server.
+
+    Attributes:
+        keys: The keys whose values were guessed since the last `vary`.
+    """
+
+    keys: set[bytes]
+
+    def vary(self, keys: Iterable[bytes]) -> None:
+        """Choose differently for some keys from now on; after the last variant, not at all."""
+        ...
+
+
 class ServerModel(Model, Protocol):
     """A model of a server that judges any commands. `slack_ms`: by how much clocks may err.
     `clustered`: each node has only some of the keys; `shared`: others may have keys there, too."""
@@ -174,6 +193,10 @@ class ServerModel(Model, Protocol):
 
     def new_transfers(self) -> Transfers:
         """Begin with the transfers between the databases of another history."""
+        ...
+
+    def guessing(self) -> AbstractContextManager[Guesses]:
+        """Return a context in which new keyspaces guess effects instead of forgetting keys."""
         ...
 
     def forget_steps(self) -> None:

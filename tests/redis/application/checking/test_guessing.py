@@ -1,0 +1,71 @@
+"""Guessed effects make more writes checkable, and never hide a loss."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.checkers.verdict import UNKNOWN
+from harness.redis.application.checking import guessing
+from tests.redis.application.checking.test_unnoticed_losses import GROUP, run, script, verdict
+from tests.support.exploration import seeds
+
+SET = [("SADD", "k", 1, 2)]
+PENDING = [
+    *GROUP, ("XADD", "k", "2-1", "f", "v"), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "k", ">"),
+    ("XDEL", "k", "2-1"),
+]  # fmt: skip
+CLAIM = script("$('XAUTOCLAIM', 'k', 'g', 'd', 1, 0)")
+CASES = {
+    "pop": (SET, [("SADD", "k", 3)], [script("$('SPOP', 'k')")]),
+    "returned pop": (SET, [("SADD", "k", 3)], [script("return $('SPOP', 'k')")]),
+    "lost pop": (SET, [script("return $('SPOP', 'k')")], []),
+    "cached count": (
+        [("PFADD", "k", 1)], [("PFADD", "k", 2)], [script("return $('PFCOUNT', 'k')")]
+    ),
+    "lexical range": (
+        [("ZADD", "k", 2, "a", 1, "b")], [("ZADD", "k", 3, "z")],
+        [script("$('ZREMRANGEBYLEX', 'k', '-', '[c')")],
+    ),
+    "claim": (PENDING, [("XADD", "k", "3-1", "f", "v")], [CLAIM]),
+    "lost claim": (PENDING, [CLAIM], []),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_guess_checks_a_write_that_survived(tmp_path, monkeypatch, case):
+    assert verdict(run(tmp_path / "guessed", *CASES[case], lost=False)) is True
+    monkeypatch.setattr(guessing, "MAX_ATTEMPTS", 0)
+    assert verdict(run(tmp_path / "plain", *CASES[case], lost=False)) == UNKNOWN
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_guess_neither_hides_a_loss_nor_proves_it(tmp_path, case):
+    assert verdict(run(tmp_path, *CASES[case], lost=True)) == UNKNOWN
+
+
+def test_a_guess_must_explain_the_reply_of_its_script(tmp_path):
+    """Both sets end up empty, but only the stale set could have returned 1."""
+    at_risk = [("SREM", "k", 1), ("SADD", "k", 3)]
+    later = [script("return {$('SPOP', 'k'), $('SPOP', 'k')}")]
+    assert verdict(run(tmp_path, SET, at_risk, later, lost=True)) == UNKNOWN
+
+
+def test_a_claim_without_a_reply_is_not_guessed_to_have_done_nothing(tmp_path):
+    claim = script("$('XCLAIM', 'k', 'g', 'd', 1, '1-1', '1-1')")
+    assert verdict(run(tmp_path, PENDING, [claim], [], lost=True)) == UNKNOWN
+
+
+STEPS = ["$('SPOP', 'k')", "v = v .. tostring($('SPOP', 'k'))", "$('INCR', 'j')", "T;"]
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_a_loss_that_changes_the_size_of_a_set_is_never_valid(tmp_path, seed):
+    rng = random.Random(seed)
+    body = " ".join(rng.choices(STEPS, k=3))
+    later = [script(f"local v = '' {body} return v .. ' ' .. $('SCARD', 'k')"), ("DEL", "k")]
+    setup = [("SADD", "k", 1, 2, 3, 4, 5)]
+    at_risk = [rng.choice([("SADD", "k", 7), ("SREM", "k", 1), script("$('SPOP', 'k')")])]
+    assert verdict(run(tmp_path / "kept", setup, at_risk, later, lost=False)) is not False
+    assert verdict(run(tmp_path / "lost", setup, at_risk, later, lost=True)) is not True
