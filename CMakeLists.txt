@@ -12,9 +12,14 @@ set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 find_package(Python 3.11 COMPONENTS Interpreter Development.Module REQUIRED)
 find_package(nanobind CONFIG REQUIRED)
-nanobind_add_module(_core NB_STATIC NOMINSIZE harness/native/module.cpp
-  harness/native/front.cpp harness/native/links.cpp harness/native/simulation.cpp
-  harness/native/scanned.cpp harness/native/transactions.cpp)
+nanobind_add_module(_core NB_STATIC NOMINSIZE
+  harness/native/module.cpp
+  harness/native/formats/scanned.cpp
+  harness/native/isolation/transactions.cpp
+  harness/native/proxy/links.cpp
+  harness/native/resp/front.cpp
+  harness/native/simulation/simulation.cpp)
+target_include_directories(_core PRIVATE harness/native)
 if(HARNESS_STRICT)
   # -Wrestrict: GCC 12 reports string concatenations that are correct (its bug 105651).
   target_compile_options(_core PRIVATE -Wall -Wextra -Werror

@@ -5,6 +5,7 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
+NATIVE := $(wildcard harness/native/*.?pp harness/native/*/*.?pp harness/native/preload/*)
 
 run: $(VENV)/installed
 	$(BIN)/harness run --target memorydb --nemesis partition
@@ -58,13 +59,13 @@ check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(BIN)/mypy
-	$(BIN)/clang-format --dry-run -Werror harness/native/*.?pp harness/native/preload/* tests/native/*.cpp
+	$(BIN)/clang-format --dry-run -Werror $(NATIVE) tests/native/*.cpp
 	node_modules/.bin/tsc --project harness/report/viewer
 	node_modules/.bin/biome check --error-on-warnings
 
 # Each check says in one sentence what is missing. pip does not byte-compile an editable install, so
 # with PYTHONDONTWRITEBYTECODE set, every run would spend about 2 s compiling the sources.
-$(VENV)/installed: pyproject.toml CMakeLists.txt $(wildcard harness/native/*.?pp harness/native/preload/*)
+$(VENV)/installed: pyproject.toml CMakeLists.txt $(NATIVE)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 	  echo "$(PYTHON) is not Python 3.11 or newer: install one, or give make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \

@@ -10,8 +10,8 @@ healing they arrive in order, those of a sender that closed meanwhile included. 
 attempted during a cut is established once the cut heals.
 
 Here connections are accepted, and it is found who calls; their bytes are copied, held and recorded
-in the native core (`harness/native/traffic.hpp`), where a request costs a fraction of what asyncio
-takes for it.
+in the native core (`harness/native/proxy/traffic.hpp`), where a request costs a fraction of what
+asyncio takes for it.
 
 A port belongs to one link, or all processes reach one of them by the same port: who calls is found
 by the owner of the socket. A named port has its own links, such as (a/peer, b/peer); a fault on

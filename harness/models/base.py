@@ -69,7 +69,8 @@ class Versioned(Protocol):
         ...
 
 
-READ, WRITE, CAS = range(3)  # roles of operations on a register, as in native/letters.hpp
+# Roles of operations on a register, as in native/linearizability/letters.hpp.
+READ, WRITE, CAS = range(3)
 
 
 @runtime_checkable
@@ -82,8 +83,10 @@ class Registers(Protocol):
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any]: ...
 
 
-INSERT, REMOVE = range(2)  # roles of operations on containers, as in native/insertions.hpp
-FIRST, LAST, LEAST = range(3)  # the value to remove next, as in native/containers.hpp
+# Roles of operations on containers, as in native/linearizability/insertions.hpp.
+INSERT, REMOVE = range(2)
+# The value to remove next, as in native/linearizability/containers.hpp.
+FIRST, LAST, LEAST = range(3)
 
 
 @runtime_checkable

@@ -1,1 +1,10 @@
-"""The core in C++: the search of checkers, readers of histories, and busy sockets."""
+"""The native core in C++, compiled into one module, `_core`; `_core.pyi` lists its interface.
+
+linearizability/   the search and the fast paths for registers and containers
+isolation/         transactional isolation levels
+formats/           parsers of history files
+proxy/             the data path of the fault proxy
+simulation/        the simulator's event queue, clocks and links
+resp/              all that knows RESP: the reference's sockets, the recorder, the load generator
+preload/           a separate C library that injects disk and clock faults into real processes
+"""

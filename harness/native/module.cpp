@@ -9,19 +9,19 @@
 #include <optional>
 #include <stdexcept>
 
-#include "containers.hpp"
-#include "edn.hpp"
-#include "front.hpp"
-#include "keys.hpp"
-#include "letters.hpp"
-#include "links.hpp"
-#include "load.hpp"
-#include "resp.hpp"
-#include "scanned.hpp"
-#include "simulation.hpp"
-#include "subsets.hpp"
-#include "texts.hpp"
-#include "transactions.hpp"
+#include "formats/edn.hpp"
+#include "formats/scanned.hpp"
+#include "isolation/transactions.hpp"
+#include "linearizability/containers.hpp"
+#include "linearizability/keys.hpp"
+#include "linearizability/letters.hpp"
+#include "linearizability/subsets.hpp"
+#include "linearizability/texts.hpp"
+#include "proxy/links.hpp"
+#include "resp/front.hpp"
+#include "resp/load.hpp"
+#include "resp/resp.hpp"
+#include "simulation/simulation.hpp"
 
 namespace nb = nanobind;
 using namespace harness;

@@ -5,7 +5,7 @@ arrives, a timer fires, a disk operation completes) is an event on one heap. Eve
 one at a time, each with all the callbacks that it makes ready: so the order does not depend on
 how many loop steps a version of asyncio needs for the same operation. Simultaneous events of
 different processes and disks are ordered by a draw from the seed. `Events` does this in C++
-(harness/native/events.hpp); what remains here is what asyncio needs besides.
+(harness/native/simulation/events.hpp); what remains here is what asyncio needs besides.
 
 A call that would reach the real machine raises `SimulationEscape`, which names the call.
 

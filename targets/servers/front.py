@@ -1,4 +1,4 @@
-"""The sockets of a server's clients in the native core (harness/native/front.hpp), as transports.
+"""The sockets of a server's clients in the native core (native/resp/front.hpp), as transports.
 
 An event loop calls Python for each read and each write, between system calls that leave the
 processor's caches cold. That costs more than a command does. The front reads all sockets that are

@@ -1,6 +1,6 @@
 // The solver of choices agrees with trying them all, and a short cycle is one; run by test_core.py.
-#include "choices.hpp"
-#include "cycles.hpp"
+#include "isolation/choices.hpp"
+#include "isolation/cycles.hpp"
 
 #include <doctest/doctest.h>
 

@@ -5,9 +5,9 @@
 #include <random>
 #include <set>
 
-#include "containers.hpp"
-#include "keys.hpp"
-#include "letters.hpp"
+#include "linearizability/containers.hpp"
+#include "linearizability/keys.hpp"
+#include "linearizability/letters.hpp"
 
 using namespace harness;
 

@@ -71,7 +71,8 @@ def test_the_core_compiles_with_an_old_libcxx() -> None:
     includes = [
         f"-isystem{each}" for each in (nanobind.include_dir(), sysconfig.get_path("include"))
     ]
-    sources = sorted(ROOT.glob("harness/native/*.cpp"))
+    includes.append(f"-I{ROOT}/harness/native")
+    sources = sorted(ROOT.glob("harness/native/**/*.cpp"))
     argv = ["clang++-16", "-std=c++20", "-stdlib=libc++", "-fsyntax-only", "-Wall", "-Werror"]
     done = subprocess.run([*argv, *includes, *sources], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-3000:]

@@ -9,7 +9,7 @@
 #include <random>
 #include <thread>
 
-#include "traffic.hpp"
+#include "proxy/traffic.hpp"
 
 using namespace harness;
 

@@ -3,8 +3,8 @@
 Each element is pushed once, so that its push and its pop tell between which positions of the
 history it certainly was in the queue. A violation is a contradiction of these: of one element, of
 two that left in the wrong order, or of one that was inside when a pop found nothing. These are the
-conditions of native/fifo.hpp (Henzinger, Sezgin & Vafeiadis 2013), and bounds for the lengths that
-pushes were answered.
+conditions of native/linearizability/fifo.hpp (Henzinger, Sezgin & Vafeiadis 2013), and bounds for
+the lengths that pushes were answered.
 
 They are checked here one by one, as a claim tells how many elements were lost, returned twice and
 so on, of which a search for an order would show the first. An element that is missing is not

@@ -280,7 +280,7 @@ DECIDERS: Final[Sequence[Decider]] = (
     # made it, so that they are compare-and-sets of a register (counters.py).
     Decider(Counter, _by_gaps, derived=False),
     # Queues, stacks and priority queues, with values that are inserted once: the times of a value's
-    # insertion and removal suffice (native/containers.hpp).
+    # insertion and removal suffice (native/linearizability/containers.hpp).
     Decider(Container, _by_insertions, always=True),
     # Models that can tell from the whole history which steps lead nowhere: two searches in turn,
     # with and without that knowledge, each of which is exact.
@@ -290,7 +290,7 @@ DECIDERS: Final[Sequence[Decider]] = (
     Decider(Placing, _by_remainder),
     Decider(Transactions, _by_remainder),
     # Every history: zones for registers whose values are written once (Gibbons & Korach 1997), else
-    # a depth-first search (Wing & Gong 1993), both in the core (native/keys.hpp).
+    # a depth-first search (Wing & Gong 1993), both in the core (native/linearizability/keys.hpp).
     Decider(object, _by_search, always=True),
 )
 

@@ -1,12 +1,12 @@
 """Lists that are used as queues, whose elements are pushed once: most need no search.
 
 Without the lengths that pushes were answered, such a list is a FIFO queue, and four conditions
-suffice (Henzinger, Sezgin & Vafeiadis 2013, see native/fifo.hpp): what they refute is refuted. With
-the lengths no such conditions are known. Then an order of all operations is constructed, by what
-the lengths imply for it, and is checked by itself: it is a linearization if every operation fits.
-Which element is best next is a guess. An early wrong one is seldom undone by trying the others in
-turn, so the construction soon starts again with other guesses, and with those elements earlier that
-came too late. Where no order is found, only a search can tell.
+suffice (Henzinger, Sezgin & Vafeiadis 2013, see native/linearizability/fifo.hpp): what they refute
+is refuted. With the lengths no such conditions are known. Then an order of all operations is
+constructed, by what the lengths imply for it, and is checked by itself: it is a linearization if
+every operation fits. Which element is best next is a guess. An early wrong one is seldom undone by
+trying the others in turn, so the construction soon starts again with other guesses, and with those
+elements earlier that came too late. Where no order is found, only a search can tell.
 """
 
 from __future__ import annotations

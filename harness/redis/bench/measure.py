@@ -2,7 +2,7 @@
 
 All servers run all the time and take turns at each point. So if the machine becomes slower, it does
 so for all of them, and not for those that are measured last. The load is made in C++
-(native/load.hpp), as a client in Python would be slower than Redis. While a snapshot is taken,
+(native/resp/load.hpp), as a client in Python would be slower than Redis. While a snapshot is taken,
 requests come at a steady rate, and latency counts from when each was due: clients that wait for
 answers would send nothing while the server stalls, and hide the stall.
 """

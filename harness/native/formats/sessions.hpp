@@ -1,0 +1,111 @@
+// Transactions in lines of `w(KEY,VALUE,SESSION,TRANSACTION)` and `r(…)`, as Plume, IsoVista and
+// PolySI have them. It reads whole numbers only; for all else the reader in Python takes over.
+#pragma once
+#include <string_view>
+
+#include "formats/json.hpp"
+#include "isolation/steps.hpp"
+
+namespace harness::transactions {
+
+class SessionLines {
+ public:
+  std::vector<size_t> begins;    // of each transaction in the text; one more at the end
+  std::vector<int32_t> session;  // of each transaction, numbered as they come
+  Steps steps;                   // until somebody takes them
+
+  explicit SessionLines(std::string_view text) : text_(text), at_(text.data()) {
+    size_t lines = text.size() / LINE_USUAL;
+    steps.reserve(lines);
+    begins.reserve(lines);
+    numbers_.reserve(lines);
+    while (at_ < end()) read_line();
+    if (begins.empty()) throw Unusual();
+    steps.end();
+    begins.push_back(text.size());
+    session = steps.session;
+    if (!are_sorted_) check_numbers();
+    if (!writes_zero_.empty()) restore_zeros();
+  }
+
+ private:
+  static constexpr size_t LINE_USUAL = 16;  // bytes: `w(23,45,6,7890)`
+
+  std::string_view text_;
+  const char* at_;
+  Numbers keys_, sessions_;
+  int64_t session_ = 0;               // the name of the last one
+  std::vector<int64_t> numbers_;      // of transactions, as the text has them
+  std::vector<int64_t> last_number_;  // by session
+  bool are_sorted_ = true;            // in each session
+  std::vector<uint8_t> writes_zero_;  // by key
+
+  const char* end() const { return text_.data() + text_.size(); }
+
+  int64_t number(char closing) {
+    const char* begin = at_;
+    int64_t found = 0;
+    bool negative = at_ < end() && *at_ == '-';
+    at_ += negative;
+    const char* digits = at_;
+    while (at_ < end() && *at_ >= '0' && *at_ <= '9') found = 10 * found + (*at_++ - '0');
+    bool plain = at_ > digits && at_ - begin <= 18 && (*digits != '0' || at_ - begin == 1);
+    if (!plain || at_ == end() || *at_++ != closing) throw Unusual();
+    return negative ? -found : found;
+  }
+
+  void read_line() {
+    size_t begin = at_ - text_.data();
+    bool writes = *at_ == 'w';
+    if (end() - at_ < 9 || (!writes && *at_ != 'r') || at_[1] != '(') throw Unusual();
+    at_ += 2;
+    int64_t key_ = number(','), value = number(','), its_session = number(','), its = number(')');
+    if (at_ < end() && *at_ == '\r') at_++;
+    if (at_ < end() && *at_++ != '\n') throw Unusual();
+    if (begins.empty() || its != numbers_.back() || its_session != session_)
+      begin_transaction(begin, its_session, its);
+    int32_t key = keys_.of(0, key_);
+    if (writes) {
+      steps.add(Step::write, key, 2 * value);
+      if (value == 0) note_zero(key);
+    } else if (steps.outcome.back() == Outcome::committed) {
+      steps.add(Step::read, key, value == 0 ? NIL : 2 * value);
+    }
+  }
+
+  void begin_transaction(size_t begin, int64_t its_session, int64_t number_) {
+    if (!begins.empty()) steps.end();
+    auto at = static_cast<int64_t>(2 * begins.size());
+    int32_t session_number = sessions_.of(0, its_session);
+    steps.begin(session_number, at, number_ == -1 ? FOREVER : at + 1,
+                number_ == -1 ? Outcome::aborted : Outcome::committed);
+    if (session_number == static_cast<int32_t>(last_number_.size())) last_number_.push_back(-2);
+    are_sorted_ &= std::exchange(last_number_[session_number], number_) < number_;
+    session_ = its_session;
+    begins.push_back(begin);
+    numbers_.push_back(number_);
+  }
+
+  // The lines of a transaction stand together: none has the session and the number of another one.
+  void check_numbers() const {
+    std::vector<std::pair<int32_t, int64_t>> names;
+    for (size_t i = 0; i < numbers_.size(); i++) names.push_back({session[i], numbers_[i]});
+    std::sort(names.begin(), names.end());
+    if (std::adjacent_find(names.begin(), names.end()) != names.end()) throw Unusual();
+  }
+
+  // Zero is the initial value of a key, unless it is written.
+  void note_zero(int32_t key) {
+    if (key >= static_cast<int32_t>(writes_zero_.size())) writes_zero_.resize(key + 1);
+    writes_zero_[key] = 1;
+  }
+
+  void restore_zeros() {
+    writes_zero_.resize(steps.keys());
+    for (size_t i = 0; i < steps.what.size(); i++)
+      if (steps.what[i] == Step::read && steps.value[i] == NIL && writes_zero_[steps.key[i]])
+        steps.value[i] = 0;
+  }
+};
+
+}  // namespace harness::transactions

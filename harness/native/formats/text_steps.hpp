@@ -1,0 +1,175 @@
+// Transactions in the text of a history: from the values of its operations to steps.
+#pragma once
+#include "formats/operations.hpp"
+#include "formats/values.hpp"
+#include "isolation/recorded_steps.hpp"
+
+namespace harness::transactions {
+
+class TextSteps {
+ public:
+  // `passed`: told how much of the text was read. `initial`, `whole`: see `RecordedSteps`.
+  template <typename Passed>
+  TextSteps(const std::vector<Operation>& all, bool grouped, const std::string& initial,
+            const std::set<int32_t>& whole, Passed passed)
+      : values_(), found_(initial.empty() ? NIL : values_.token(initial), whole) {
+    for (const Operation& each : all) {
+      found_.begin(each.process, each.call, each.ret,
+                   each.ended == Ended::ok     ? Outcome::committed
+                   : each.ended == Ended::fail ? Outcome::aborted
+                                               : Outcome::unknown);
+      json_ = Json(each.value());
+      Token group = 0;
+      if (grouped) {
+        found_.check(json_.pass('['));
+        group = values_.token(json_);
+        found_.check(json_.pass(','));
+      }
+      read(group);
+      found_.check(!grouped || json_.pass(']'));
+      found_.steps.end();
+      passed(each.line);
+    }
+  }
+
+  Steps steps() { return found_.take(); }
+
+  // --- the parts of a step, for `RecordedSteps::add`
+
+  std::string_view what() {
+    found_.check(json_.pass('['));
+    std::string_view text = json_.value();
+    return text.starts_with('"') ? text.substr(1, text.size() - 2) : std::string_view();
+  }
+  Token key() {
+    found_.check(json_.pass(','));
+    Token found = values_.token(json_);
+    found_.check(json_.pass(','));
+    json_.skip_space();
+    return found;
+  }
+  bool is_list() const { return json_.peek() == '['; }
+  void list(Steps& steps, int32_t key) { read_list(steps, json_.known_list(), key); }
+  Token value() { return values_.token(json_); }
+  void skip() { json_.value(); }
+  bool select(Select& found, bool known) {
+    if (!json_.pass(',') || !json_.pass('{')) return false;
+    while (!json_.pass('}')) {
+      std::string_view name = json_.string();
+      if ((name != "keys" && name != "values") || !json_.pass(':')) return false;
+      if (!read_range(name == "keys" ? found.keys : found.values)) return false;
+      json_.pass(',');
+    }
+    if (!json_.pass(',')) return false;
+    if (!known) return skip(), true;
+    if (!json_.pass('[')) return false;
+    while (!json_.pass(']')) {
+      if (!json_.pass('[')) return false;
+      Token its = value();
+      if (!json_.pass(',')) return false;
+      found.rows.push_back({its, value()});
+      if (!json_.pass(']')) return false;
+      json_.pass(',');
+    }
+    return true;
+  }
+
+ private:
+  Values values_;  // before `found_`, whose initializer uses it
+  RecordedSteps found_;
+  Json json_{""};
+  std::vector<Token> list_;
+
+  bool read_range(Range& found) {
+    if (!json_.pass('[')) return value() == NIL;
+    found.low = value();
+    if (!json_.pass(',')) return false;
+    found.high = value();
+    return found.is_right() && json_.pass(']');
+  }
+
+  void read(Token group) {
+    json_.skip_space();
+    if (json_.peek() != '[') {  // what is nothing in Python has no steps
+      std::string_view nothing = json_.value();
+      return found_.check(is(nothing, "null") || is(nothing, "{}") || is(nothing, "false") ||
+                          is(nothing, "0") || is(nothing, "\"\""));
+    }
+    json_.pass('[');
+    if (json_.pass(']')) return;
+    do {
+      found_.add(*this, group);
+      found_.check(json_.pass(']'));
+    } while (json_.pass(','));
+    found_.check(json_.pass(']'));
+  }
+
+  // The text of the longest list of a key, and where its elements end. Most lists are recognized
+  // by their text, which is much faster than element by element.
+  struct Longest {
+    std::string_view text;
+    std::vector<uint32_t> ends;
+  };
+  std::vector<Longest> longest_;  // by key
+
+  void read_list(Steps& steps, std::string_view whole, int32_t key) {
+    whole = whole.substr(1, whole.size() - 2);
+    if (key >= static_cast<int32_t>(longest_.size())) longest_.resize(key + 1);
+    Longest& known = longest_[key];
+    std::string_view text = without_own(steps, whole, key);
+    size_t both = std::min(text.size(), known.text.size());
+    size_t length = key < steps.keys() ? steps.longest[key].elements.size() : 0;
+    if (text.data() && known.ends.size() == length &&
+        text.substr(0, both) == known.text.substr(0, both)) {
+      list_.clear();
+      if (both == known.text.size() && (both == 0 || text.size() == both || text[both] == ',')) {
+        size_t begin = both + (both > 0 && text.size() > both);
+        tokens(text.substr(begin), begin, known.ends);
+        known.text = text;
+        return steps.add_prefix(key, length, list_);
+      }
+      auto end = std::lower_bound(known.ends.begin(), known.ends.end(), text.size());
+      if (text.empty() || (end != known.ends.end() && *end == text.size()))
+        return steps.add_prefix(key, text.empty() ? 0 : end - known.ends.begin() + 1, {});
+    }
+    list_.clear();
+    std::vector<uint32_t> ends;
+    tokens(whole, 0, ends);
+    steps.add_list(key, list_);
+    size_t others = ends.size() - std::min(ends.size(), steps.own_appends(key).count);
+    bool is_longest = steps.value.back() == static_cast<int64_t>(others) &&
+                      steps.longest[key].elements.size() == others;
+    if (!is_longest || others == 0) return;
+    known.text = whole.substr(0, ends[others - 1]);
+    ends.resize(others);
+    known.ends = std::move(ends);
+  }
+
+  // Return a list without what the transaction has appended itself; no text if it lacks that, or
+  // if its elements have to be read to know.
+  std::string_view without_own(const Steps& steps, std::string_view text, int32_t key) {
+    bool ends_with_own = steps.each_own(key, [&](Token each) {
+      size_t comma = text.rfind(',');
+      std::string_view element = text.substr(comma == text.npos ? 0 : comma + 1);
+      if (element.empty() || element.find_first_not_of("0123456789") != element.npos ||
+          values_.token(element) != each)
+        return false;
+      text = text.substr(0, comma == text.npos ? 0 : comma);
+      return true;
+    });
+    if (!ends_with_own) return {};
+    return text;
+  }
+
+  void tokens(std::string_view text, size_t begin, std::vector<uint32_t>& ends) {
+    Json json(text);
+    json.skip_space();
+    while (!json.is_done()) {
+      list_.push_back(values_.token(json));
+      ends.push_back(static_cast<uint32_t>(begin + (json.position() - text.data())));
+      if (!json.pass(',')) break;
+    }
+  }
+};
+
+}  // namespace harness::transactions

@@ -1,0 +1,388 @@
+// Python bindings of the levels of isolation.
+#include "isolation/transactions.hpp"
+
+#include <nanobind/stl/optional.h>
+#include <nanobind/stl/string.h>
+#include <nanobind/stl/unique_ptr.h>
+#include <nanobind/stl/vector.h>
+
+#include "isolation/judge.hpp"
+#include "isolation/recorded_steps.hpp"
+
+namespace nb = nanobind;
+using namespace nb::literals;
+using namespace harness;
+using namespace harness::transactions;
+
+namespace {
+
+constexpr const char* ANOMALIES[] = {"thin-air",
+                                     "duplicate-elements",
+                                     "cyclic-versions",
+                                     "G1a",
+                                     "G1b",
+                                     "incompatible-order",
+                                     "future-read",
+                                     "internal",
+                                     "non-repeatable-read",
+                                     "lost-update"};
+constexpr const char* AXIOMS[] = {"monotonic-atomic-view", "strong-session-read-committed",
+                                  "read-atomic", "causal"};
+
+// Reads transactions from Python objects: invocations with their completions, or what is known of
+// each transaction.
+class ObjectReader {
+ public:
+  ObjectReader(bool grouped, nb::object initial, nb::object freeze)
+      : grouped_(grouped), freeze_(freeze) {
+    initial_ = initial.is_none() ? NIL : token(initial);
+  }
+
+  // `whole`: keys that hold lists as one value.
+  Steps read(nb::sequence all, const std::set<int32_t>& whole) {
+    try {
+      return read_all(all, whole);
+    } catch (const Unordered&) {
+      rank(all);
+      return read_all(all, whole);
+    }
+  }
+
+ private:
+  // Ranges need tokens in the order of their numbers, which those of fractions and of very large
+  // numbers do not have, unless all numbers are ranked.
+  struct Unordered {};
+  bool has_ranges_ = false, has_others_ = false;  // others: such numbers
+  bool is_ranked_ = false;
+  nb::dict ranks_;  // the token of each number, if they are ranked
+
+  bool grouped_;
+  nb::object freeze_;
+  Token initial_;
+  Numbers sessions_;
+  nb::dict others_;  // numbers of the values that are no small integers
+  std::vector<Token> list_;
+  nb::object process_ = name("process"), invoke_ = name("invoke"), done_ = name("done"),
+             value_ = name("value"), index_ = name("index"), type_ = name("type");
+
+  // Only an attribute whose name is interned is found in the cache of its type.
+  static nb::object name(const char* text) {
+    nb::object found = nb::steal(PyUnicode_InternFromString(text));
+    if (!found) nb::raise_python_error();
+    return found;
+  }
+
+  Steps read_all(nb::sequence all, const std::set<int32_t>& whole) {
+    RecordedSteps found(initial_, whole);
+    nb::object fast = nb::steal(PySequence_Fast(all.ptr(), "transactions"));
+    if (!fast) nb::raise_python_error();
+    for (Py_ssize_t i = 0; i < PySequence_Fast_GET_SIZE(fast.ptr()); i++) {
+      nb::handle each = PySequence_Fast_GET_ITEM(fast.ptr(), i);
+      nb::hasattr(each, invoke_) ? read_pair(found, each) : read_known(found, each);
+    }
+    return found.take();
+  }
+
+  // Whether a value has a place among the numbers: a Decimal has, too, but nan has none.
+  static bool is_number(nb::handle value) {
+    return !PyBool_Check(value.ptr()) && PyNumber_Check(value.ptr()) && value.equal(value);
+  }
+
+  static bool is_bound(nb::handle value) { return value.is_none() || is_number(value); }
+
+  void rank(nb::sequence all) {
+    nb::dict found;
+    for (nb::handle each : all) {
+      bool is_pair = nb::hasattr(each, "invoke");
+      if (!is_pair) {
+        gather(each.attr("steps"), found);
+        gather(each.attr("recorded"), found);
+        continue;
+      }
+      gather(each.attr(invoke_).attr(value_), found);
+      if (nb::object done = each.attr(done_); !done.is_none()) gather(done.attr(value_), found);
+    }
+    nb::list sorted = found.keys();
+    sorted.attr("sort")();
+    for (size_t i = 0; i < nb::len(sorted); i++) ranks_[sorted[i]] = 2 * i;
+    is_ranked_ = true;
+  }
+
+  // Add all numbers in a value.
+  static void gather(nb::handle value, nb::dict& found) {
+    if (PyDict_Check(value.ptr())) return gather(nb::borrow<nb::dict>(value).values(), found);
+    if (is_list(value))
+      for (nb::handle each : value) gather(each, found);
+    else if (is_number(value))
+      found[value] = nb::none();
+  }
+
+  void check_order() const {
+    if (has_ranges_ && has_others_ && !is_ranked_) throw Unordered();
+  }
+
+  // Values that are equal in Python have the same token.
+  Token token(nb::handle value) {
+    if (PyLong_CheckExact(value.ptr()) && !is_ranked_)
+      if (Token number = natural(value); number >= 0) return 2 * number;
+    return value.is_none() ? NIL : unusual(value);
+  }
+
+  Token unusual(nb::handle value) {
+    if (is_ranked_) return ranked(value);
+    if (PyFloat_Check(value.ptr())) {
+      double number = PyFloat_AS_DOUBLE(value.ptr());
+      if (std::abs(number) < 1LL << 61 && number == std::floor(number)) return 2 * Token(number);
+    }
+    if (PyLong_Check(value.ptr())) {
+      int overflow = 0;
+      long long number = PyLong_AsLongLongAndOverflow(value.ptr(), &overflow);
+      if (!overflow && std::abs(number) < (1LL << 61)) return 2 * number;
+    }
+    if (!has_others_ && is_number(value)) {
+      has_others_ = true;
+      check_order();
+    }
+    return other(value);
+  }
+
+  // Return a small number that is not negative, without a call: lists have many. Else -1.
+  static Token natural(nb::handle value) {
+    auto* number = reinterpret_cast<PyLongObject*>(value.ptr());
+#if PY_VERSION_HEX >= 0x030C0000
+    return PyUnstable_Long_IsCompact(number) ? PyUnstable_Long_CompactValue(number) : -1;
+#else
+    return Py_SIZE(number) == 1 ? Token{number->ob_digit[0]} : Py_SIZE(number) == 0 ? 0 : -1;
+#endif
+  }
+
+  Token ranked(nb::handle value) {
+    if (is_number(value))
+      if (PyObject* known = PyDict_GetItemWithError(ranks_.ptr(), value.ptr()))
+        return PyLong_AsLongLong(known);
+    return other(value);
+  }
+
+  Token other(nb::handle value) {
+    // Both are frozen to the same tuple.
+    if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY;
+    nb::object frozen = nb::isinstance<nb::str>(value) ? nb::borrow(value) : freeze_(value);
+    if (PyObject* known = PyDict_GetItemWithError(others_.ptr(), frozen.ptr()))
+      return PyLong_AsLongLong(known);
+    if (PyErr_Occurred()) nb::raise_python_error();
+    Token made = 2 * static_cast<Token>(nb::len(others_)) + 1;
+    others_[frozen] = made;
+    return made;
+  }
+
+  static bool is(nb::handle text, const char* what) {
+    return PyUnicode_Check(text.ptr()) && PyUnicode_CompareWithASCIIString(text.ptr(), what) == 0;
+  }
+
+  static bool is_list(nb::handle value) {
+    return PyList_Check(value.ptr()) || PyTuple_Check(value.ptr());
+  }
+
+  static nb::handle item(nb::handle list, Py_ssize_t i) {
+    return PySequence_Fast_GET_ITEM(list.ptr(), i);
+  }
+
+  // A step, for `RecordedSteps::add`.
+  struct Source {
+    ObjectReader& reader;
+    nb::handle step;
+
+    std::string_view what() const {
+      nb::handle text = item(step, 0);
+      if (!PyUnicode_Check(text.ptr())) return {};
+      Py_ssize_t size = 0;
+      const char* begin = PyUnicode_AsUTF8AndSize(text.ptr(), &size);
+      if (!begin) nb::raise_python_error();
+      return {begin, static_cast<size_t>(size)};
+    }
+    Token key() const { return reader.token(item(step, 1)); }
+    bool is_list() const { return ObjectReader::is_list(item(step, 2)); }
+    Token value() const { return reader.token(item(step, 2)); }
+    void skip() const {}
+    bool select(Select& found, bool known) const {
+      nb::handle asked = item(step, 1), rows = item(step, 2);
+      if (!PyDict_Check(asked.ptr())) return false;
+      for (auto [field, range] : nb::borrow<nb::dict>(asked)) {
+        if (!is(field, "keys") && !is(field, "values")) return false;
+        if (range.is_none()) continue;
+        if (!ObjectReader::is_list(range) || nb::len(range) != 2) return false;
+        reader.has_ranges_ = true;
+        reader.check_order();
+        nb::handle low = item(range, 0), high = item(range, 1);
+        if (!is_bound(low) || !is_bound(high)) return false;
+        Range its{reader.token(low), reader.token(high)};
+        (is(field, "keys") ? found.keys : found.values) = its;
+      }
+      if (!known) return true;
+      if (!ObjectReader::is_list(rows)) return false;
+      for (size_t i = 0; i < nb::len(rows); i++) {
+        nb::handle row = item(rows, i);
+        if (!ObjectReader::is_list(row) || nb::len(row) != 2) return false;
+        found.rows.push_back({reader.token(item(row, 0)), reader.token(item(row, 1))});
+      }
+      return true;
+    }
+    void list(Steps& steps, int32_t key) const {
+      nb::handle seen = item(step, 2);
+      std::vector<Token>& its = reader.list_;
+      its.clear();
+      for (Py_ssize_t i = 0; i < Py_SIZE(seen.ptr()); i++)
+        its.push_back(reader.token(item(seen, i)));
+      steps.add_list(key, its);
+    }
+  };
+
+  void read_pair(RecordedSteps& found, nb::handle pair) {
+    nb::object invoke = pair.attr(invoke_), done = pair.attr(done_);
+    Outcome outcome = Outcome::unknown;
+    if (!done.is_none()) {
+      nb::object type = done.attr(type_);
+      if (is(type, "ok")) outcome = Outcome::committed;
+      if (is(type, "fail")) outcome = Outcome::aborted;
+    }
+    bool ok = outcome == Outcome::committed;
+    found.begin(sessions_.of(0, token(invoke.attr(process_))),
+                nb::cast<int64_t>(invoke.attr(index_)),
+                ok ? nb::cast<int64_t>(done.attr(index_)) : FOREVER, outcome);
+    nb::object value = ok ? done.attr(value_) : invoke.attr(value_);
+    Token group = 0;
+    if (grouped_) {
+      found.check(is_list(value) && nb::len(value) == 2);
+      group = token(item(value, 0));
+      value = nb::borrow(item(value, 1));
+    }
+    read_steps(found, value, group);
+  }
+
+  void read_known(RecordedSteps& found, nb::handle transaction) {
+    bool known = nb::cast<bool>(transaction.attr("known"));
+    bool aborted = nb::cast<bool>(transaction.attr("aborted"));
+    nb::object ended = transaction.attr("ended");
+    found.begin(sessions_.of(0, token(transaction.attr("process"))),
+                nb::cast<int64_t>(transaction.attr("began")),
+                ended.is_none() ? FOREVER : nb::cast<int64_t>(ended),
+                aborted ? Outcome::aborted
+                : known ? Outcome::committed
+                        : Outcome::unknown);
+    nb::object recorded = transaction.attr("recorded");
+    read_steps(found, nb::len(recorded) ? recorded : transaction.attr("steps"), 0);
+  }
+
+  void read_steps(RecordedSteps& found, nb::handle its, Token group) {
+    if (nb::cast<bool>(nb::bool_(its))) {
+      found.check(is_list(its));
+      for (Py_ssize_t i = 0; i < Py_SIZE(its.ptr()); i++) {
+        nb::handle step = item(its, i);
+        found.check(is_list(step) && Py_SIZE(step.ptr()) == 3);
+        Source source{*this, step};
+        found.add(source, group);
+      }
+    }
+    found.steps.end();
+  }
+};
+
+// Raise what a signal has asked for, from a thread that does not hold Python's lock.
+void poll() {
+  nb::gil_scoped_acquire python;
+  if (PyErr_CheckSignals() != 0) throw nb::python_error();
+}
+
+template <typename Work>
+auto released(Work work) {
+  nb::gil_scoped_release python;
+  return work();
+}
+
+}  // namespace
+
+void harness::bind_transactions(nb::module_& m) {
+  nb::class_<Judge>(m, "Transactions", "The transactions of a history, judged by level.")
+      .def(
+          "__init__",
+          // `all`: pairs, or objects with the attributes of `observed.Transaction`.
+          [](Judge* self, nb::sequence all, bool grouped, bool timed, nb::object initial,
+             nb::object freeze) {
+            ObjectReader reader(grouped, initial, freeze);
+            auto read = [&](const std::set<int32_t>& whole) { return reader.read(all, whole); };
+            new (self)
+                Judge(read, timed,
+                      nb::isinstance<nb::tuple>(initial) || nb::isinstance<nb::list>(initial));
+          },
+          "all"_a, "grouped"_a, "timed"_a, "initial"_a.none(), "freeze"_a)
+      .def_ro("malformed", &Judge::malformed)
+      .def("excerpt", &Judge::excerpt, "wanted"_a)
+      .def_prop_ro("is_open", &Judge::is_open)
+      .def("items", &Judge::items)
+      .def("sources", &Judge::sources, "wanted"_a)
+      .def("with_readers", &Judge::with_readers, "wanted"_a)
+      .def("counts",
+           [](const Judge& self) {
+             Judge::Counts its = self.counts();
+             return nb::make_tuple(its.transactions, its.committed, its.sessions, its.reads);
+           })
+      .def("anomalies",
+           [](const Judge& self) {
+             nb::dict found;
+             for (size_t i = 0; i < self.anomalies().size(); i++)
+               if (!self.anomalies()[i].empty()) found[ANOMALIES[i]] = self.anomalies()[i];
+             return found;
+           })
+      .def("serial",
+           [](Judge& self) {
+             Judge::Executed its = released([&] { return self.serial(); });
+             return nb::make_tuple(its.is_whole, its.keeps_time, its.keeps_keys);
+           })
+      .def("nearly",
+           [](const Judge& self) {
+             if (!self.nearly) return nb::make_tuple(false, false, false);
+             const Nearly& its = *self.nearly;
+             return nb::make_tuple(its.has_snapshots(true), its.has_snapshots(false),
+                                   its.is_causal());
+           })
+      .def("suspects",
+           [](const Judge& self) {
+             return self.nearly ? self.nearly->suspects() : std::vector<int32_t>();
+           })
+      .def(
+          "cycle",
+          [](const Judge& self, uint8_t kinds, bool snapshots) {
+            return released([&] { return self.cycle(kinds, snapshots); });
+          },
+          "kinds"_a, "snapshots"_a)
+      .def(
+          "pair",
+          [](const Judge& self, uint8_t kinds, bool snapshots) {
+            return released([&] { return self.pair(kinds, snapshots); });
+          },
+          "kinds"_a, "snapshots"_a)
+      .def(
+          "mostly_in_time",
+          [](const Judge& self, uint8_t kinds, bool snapshots, int64_t work) {
+            auto found =
+                released([&] { return self.mostly_in_time(kinds, snapshots, work, poll); });
+            return nb::make_tuple(found.exists, found.contradiction);
+          },
+          "kinds"_a, "snapshots"_a, "work"_a)
+      .def(
+          "execution",
+          [](const Judge& self, uint8_t kinds, bool snapshots, int64_t work) {
+            auto found = released([&] { return self.execution(kinds, snapshots, work, poll); });
+            return nb::make_tuple(found.exists, found.contradiction, found.undecided);
+          },
+          "kinds"_a, "snapshots"_a, "work"_a)
+      .def(
+          "contradiction",
+          [](const Judge& self, const std::string& level) {
+            auto at = std::find(std::begin(AXIOMS), std::end(AXIOMS), level);
+            if (at == std::end(AXIOMS)) throw std::invalid_argument("no level with axioms");
+            auto its = static_cast<Level>(at - std::begin(AXIOMS));
+            return released([&] { return self.contradiction(its); });
+          },
+          "level"_a);
+}

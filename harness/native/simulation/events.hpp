@@ -1,0 +1,361 @@
+// The event loop of a simulated world: events on virtual time, and the callbacks they make ready.
+#pragma once
+
+#include <nanobind/nanobind.h>
+
+#include <algorithm>
+#include <cmath>
+#include <cstdint>
+#include <deque>
+#include <utility>
+#include <vector>
+
+#include "simulation/clock.hpp"
+
+namespace harness {
+
+namespace nb = nanobind;
+
+constexpr double TIMER_S_MAX = 1e9;              // 31 years
+constexpr uint64_t GOLDEN = 0x9E3779B97F4A7C15;  // 2**64 divided by the golden ratio
+constexpr int64_t COLLECT_EVERY_NS = NANOS;      // garbage
+// Limits of the livelock checks: steps in one instant, and time without a callback of the harness.
+constexpr int64_t STEPS_PER_INSTANT_MAX = 1'000'000;
+constexpr int64_t LIVELOCK_NS = 3600 * NANOS;
+
+// A callback with its arguments, and the context that it runs in. One that has run, or was
+// cancelled, refers to nothing.
+struct Callback {
+  nb::object call, args, context;
+  double when = 0;  // of a timer: seconds on the clock of its machine
+  bool cancelled = false;
+
+  int traverse(visitproc visit, void* arg) const {
+    for (const nb::object* held : {&call, &args, &context}) Py_VISIT(held->ptr());
+    return 0;
+  }
+
+  // What is released may call back, so it is taken out first; here and below.
+  void drop() { nb::object released[] = {std::move(call), std::move(args), std::move(context)}; }
+};
+
+// The processor of a simulated process, which executes one callback after the other.
+struct Processor {
+  nb::object clock_object;
+  Clock* clock;
+  nb::str lane;
+  int64_t busy_until = 0;
+  bool runs = true;  // false while it is paused, and when it is dead
+  bool waking = false;
+  std::deque<nb::object> inbox;    // callbacks that wait until it is free
+  std::vector<nb::object> parked;  // that became ready while it did not run
+
+  Processor(nb::object clock, nb::str lane)
+      : clock_object(clock), clock(nb::cast<Clock*>(clock)), lane(lane) {}
+
+  int traverse(visitproc visit, void* arg) const {
+    Py_VISIT(clock_object.ptr());
+    for (const nb::object& callback : inbox) Py_VISIT(callback.ptr());
+    for (const nb::object& callback : parked) Py_VISIT(callback.ptr());
+    return 0;
+  }
+
+  void drop() {
+    auto waiting = std::exchange(inbox, {});
+    auto stopped = std::exchange(parked, {});
+  }
+};
+
+// Events in order of time. Events of the same time are ordered by a draw for their lane (the
+// process or disk that they belong to), those of one lane as they were added.
+class Events {
+ public:
+  int64_t now = START_NS;
+
+  // `process`: the context variable that holds the `Processor` whose code runs, None for the
+  // harness. `loop`: draws the order of lanes, and is told of errors.
+  Events(nb::object loop, nb::object process, nb::object clock)
+      : loop_(loop), process_(process), clock_object_(clock), clock_(nb::cast<Clock*>(clock)) {}
+
+  // --- what asyncio calls
+
+  double time() { return static_cast<double>(clock_of(running()).count(now)) / NANOS; }
+
+  nb::object call_soon(nb::object call, nb::args args, nb::object context) {
+    nb::object callback = make(call, args, context);
+    if (!over_) ready_.push_back(callback);
+    return callback;
+  }
+
+  nb::object call_later(double delay, nb::object call, nb::args args, nb::object context) {
+    nb::object process = running();
+    return timer(process, clock_of(process).count(now) + nanos(delay), call, args, context);
+  }
+
+  nb::object call_at(double when, nb::object call, nb::args args, nb::object context) {
+    return timer(running(), nanos(when), call, args, context);
+  }
+
+  // --- what the world calls
+
+  // Call `call(*args)` at a true time, outside every process.
+  void at(int64_t time, nb::handle lane, nb::object call, nb::args args) {
+    push(std::max(time, now), lane, Kind::call, call, args);
+  }
+
+  // Run a callback at a true time, even if its process is busy then (but not while it is paused).
+  void run_at(int64_t time, nb::handle lane, nb::object callback) {
+    push(std::max(time, now), lane, Kind::run, callback, nb::object());
+  }
+
+  // Run a callback of a process at a true time, or when its processor is free.
+  void deliver_at(int64_t time, nb::handle lane, nb::object process, nb::object callback) {
+    push(std::max(time, now), lane, Kind::deliver, callback, process);
+  }
+
+  // Run a callback of a process when its processor is free; the harness (None) always is.
+  void deliver(nb::handle process, nb::object callback) {
+    if (over_) return;
+    if (!process.is_none()) {
+      Processor& processor = of(process);
+      if (processor.busy_until > now || !processor.inbox.empty()) {
+        processor.inbox.push_back(std::move(callback));
+        if (!processor.waking) wake_later(processor, process);
+        return;
+      }
+    }
+    ready_.push_back(std::move(callback));
+  }
+
+  // Deliver what became ready while the process was paused.
+  void resume(nb::handle process) {
+    std::vector<nb::object> parked = std::exchange(of(process).parked, {});
+    for (nb::object& callback : parked) deliver(process, std::move(callback));
+  }
+
+  // Recompute the true times of a clock's pending timers, after its drift has changed.
+  void reset_timers(const Clock& clock) {
+    for (Event& event : heap_)
+      if (event.kind == Kind::timer && &clock_of(event.with) == &clock)
+        event.at = std::max(now, clock.true_time(event.deadline));
+    std::make_heap(heap_.begin(), heap_.end(), later);
+  }
+
+  // Process events, each with all callbacks that it makes ready, until `stop` is called.
+  void run() {
+    while (!stopping_) {
+      if (ready_.empty()) advance();
+      while (!ready_.empty() && !stopping_) {
+        nb::object callback = std::move(ready_.front());
+        ready_.pop_front();
+        execute(callback);
+      }
+    }
+    stopping_ = false;
+  }
+
+  void stop() { stopping_ = true; }
+
+  // Ignore all calls and timers from now on, and forget those that are pending.
+  void end() {
+    over_ = true;
+    drop();
+  }
+
+  int traverse(visitproc visit, void* arg) const {
+    for (const nb::object* held : {&loop_, &process_, &clock_object_}) Py_VISIT(held->ptr());
+    for (const Event& event : heap_) {
+      Py_VISIT(event.what.ptr());
+      Py_VISIT(event.with.ptr());
+    }
+    for (const nb::object& callback : ready_) Py_VISIT(callback.ptr());
+    return 0;
+  }
+
+  void drop() {
+    auto events = std::exchange(heap_, {});
+    auto callbacks = std::exchange(ready_, {});
+  }
+
+ private:
+  enum class Kind : uint8_t { timer, wake, run, deliver, call };
+
+  struct Event {
+    int64_t at;
+    uint64_t drawn, added;
+    Kind kind;
+    int64_t deadline;  // of a timer, on the monotonic clock of its machine
+    nb::object what;   // a Callback, a Processor to wake, or any callable
+    nb::object with;   // its process, or the arguments
+  };
+
+  nb::object loop_, process_, clock_object_;
+  Clock* clock_;
+  int64_t heard_ = START_NS;  // when a callback of the harness last ran
+  int64_t collect_at_ = START_NS;
+  int64_t steps_ = 0;  // in this instant
+  uint64_t added_ = 0;
+  bool stopping_ = false, over_ = false;
+  std::vector<Event> heap_;
+  std::deque<nb::object> ready_;
+  nb::dict orders_;  // of lanes
+
+  static bool later(const Event& a, const Event& b) {
+    if (a.at != b.at) return a.at > b.at;
+    return a.drawn != b.drawn ? a.drawn > b.drawn : a.added > b.added;
+  }
+
+  static Callback& callback_of(nb::handle object) { return *nb::inst_ptr<Callback>(object); }
+  static Processor& of(nb::handle process) { return *nb::inst_ptr<Processor>(process); }
+
+  const Clock& clock_of(nb::handle process) const {
+    return process.is_none() ? *clock_ : *of(process).clock;
+  }
+
+  // The process whose code runs.
+  nb::object running() const {
+    PyObject* found = nullptr;
+    if (PyContextVar_Get(process_.ptr(), nullptr, &found) < 0) nb::raise_python_error();
+    return found ? nb::steal(found) : nb::none();
+  }
+
+  static int64_t nanos(double seconds) {  // rounded up: a timer never fires early
+    return static_cast<int64_t>(std::ceil(std::min(seconds, TIMER_S_MAX) * NANOS));
+  }
+
+  static nb::object make(nb::object& call, nb::args& args, nb::object& context) {
+    if (context.is_none()) context = nb::steal(PyContext_CopyCurrent());
+    return nb::cast(Callback{std::move(call), std::move(args), std::move(context)});
+  }
+
+  nb::object timer(nb::object process, int64_t deadline, nb::object& call, nb::args& args,
+                   nb::object& context) {
+    nb::object callback = make(call, args, context);
+    callback_of(callback).when = static_cast<double>(deadline) / NANOS;
+    int64_t at = std::max(now, clock_of(process).true_time(deadline));
+    nb::handle lane = process.is_none() ? nb::handle(no_lane_) : nb::handle(of(process).lane);
+    push(at, lane, Kind::timer, callback, process, deadline);
+    return callback;
+  }
+
+  nb::str no_lane_{""};
+
+  uint64_t order(nb::handle lane) {
+    if (PyObject* known = PyDict_GetItemWithError(orders_.ptr(), lane.ptr()))
+      return PyLong_AsUnsignedLongLong(known);
+    nb::object made = loop_.attr("_order_of")(lane);
+    orders_[lane] = made;
+    return nb::cast<uint64_t>(made);
+  }
+
+  void push(int64_t at, nb::handle lane, Kind kind, nb::object what, nb::object with,
+            int64_t deadline = 0) {
+    if (over_) return;
+    uint64_t drawn = ((static_cast<uint64_t>(at) ^ order(lane)) * GOLDEN & (~0ULL >> 2)) >> 20;
+    heap_.push_back({at, drawn, ++added_, kind, deadline, std::move(what), std::move(with)});
+    std::push_heap(heap_.begin(), heap_.end(), later);
+  }
+
+  void wake_later(Processor& processor, nb::handle process) {
+    processor.waking = true;
+    push(std::max(processor.busy_until, now), processor.lane, Kind::wake, nb::borrow(process),
+         nb::object());
+  }
+
+  // Take the next callback of the inbox, now that the processor is free.
+  void wake(nb::handle process) {
+    Processor& processor = of(process);
+    processor.waking = false;
+    if (processor.busy_until <= now && !processor.inbox.empty()) {
+      ready_.push_back(std::move(processor.inbox.front()));
+      processor.inbox.pop_front();
+    }
+    if (!processor.inbox.empty()) wake_later(processor, process);
+  }
+
+  // Process events until one of them makes a callback ready.
+  void advance() {
+    while (ready_.empty()) {
+      if (heap_.empty()) loop_.attr("_starve")();
+      std::pop_heap(heap_.begin(), heap_.end(), later);
+      Event event = std::move(heap_.back());
+      heap_.pop_back();
+      if (event.at > now) {
+        now = event.at;
+        steps_ = 0;
+        if (now >= collect_at_) {
+          collect_at_ = now + COLLECT_EVERY_NS;
+          loop_.attr("_collect")();
+        }
+      }
+      happen(event);
+      count_step();
+      if (now - heard_ > LIVELOCK_NS) check_silence();
+    }
+  }
+
+  bool harness_waits() const {
+    return std::any_of(heap_.begin(), heap_.end(), [](const Event& event) {
+      return event.kind == Kind::timer && event.with.is_none() &&
+             !callback_of(event.what).cancelled;
+    });
+  }
+
+  void check_silence() {
+    heard_ = now;
+    if (!harness_waits()) loop_.attr("_fall_silent")();
+  }
+
+  void happen(Event& event) {
+    switch (event.kind) {
+      case Kind::timer:
+        if (!callback_of(event.what).cancelled) deliver(event.with, std::move(event.what));
+        break;
+      case Kind::wake:
+        wake(event.what);
+        break;
+      case Kind::run:
+        ready_.push_back(std::move(event.what));
+        break;
+      case Kind::deliver:
+        deliver(event.with, std::move(event.what));
+        break;
+      case Kind::call:
+        event.what(*nb::borrow<nb::args>(event.with));
+    }
+  }
+
+  void count_step() {
+    if (++steps_ > STEPS_PER_INSTANT_MAX) loop_.attr("_stand_still")();
+  }
+
+  void execute(nb::object& object) {
+    Callback& callback = callback_of(object);
+    if (callback.cancelled) return;
+    nb::object context = callback.context;
+    if (PyContext_Enter(context.ptr()) < 0) nb::raise_python_error();
+    nb::object process = running();
+    if (process.is_none()) {
+      heard_ = now;
+    } else if (!of(process).runs) {
+      PyContext_Exit(context.ptr());
+      of(process).parked.push_back(object);
+      return;
+    }
+    nb::object call = callback.call, args = callback.args;  // which it may cancel
+    PyObject* result = PyObject_Vectorcall(call.ptr(), &PyTuple_GET_ITEM(args.ptr(), 0),
+                                           PyTuple_GET_SIZE(args.ptr()), nullptr);
+    if (result) {
+      Py_DECREF(result);
+      PyContext_Exit(context.ptr());
+    } else {
+      nb::python_error error;
+      PyContext_Exit(context.ptr());
+      loop_.attr("_raised")(process, error.value(), call);
+    }
+    callback.drop();
+    count_step();
+  }
+};
+
+}  // namespace harness

@@ -1,0 +1,111 @@
+// Python bindings of the simulated world: clocks, processors, events.
+#include "simulation/simulation.hpp"
+
+#include <nanobind/stl/string_view.h>
+
+#include "simulation/clock.hpp"
+#include "simulation/events.hpp"
+#include "simulation/link.hpp"
+#include "simulation/trace.hpp"
+
+namespace nb = nanobind;
+using namespace nb::literals;
+using namespace harness;
+
+namespace {
+
+// What Python's garbage collector needs to know of a class: the objects that it refers to.
+template <typename T>
+int traverse(PyObject* self, visitproc visit, void* arg) {
+  Py_VISIT(Py_TYPE(self));
+  return nb::inst_ready(self) ? nb::inst_ptr<T>(self)->traverse(visit, arg) : 0;
+}
+
+template <typename T>
+int clear(PyObject* self) {
+  if (nb::inst_ready(self)) nb::inst_ptr<T>(self)->drop();
+  return 0;
+}
+
+template <typename T>
+PyType_Slot collected[] = {{Py_tp_traverse, reinterpret_cast<void*>(traverse<T>)},
+                           {Py_tp_clear, reinterpret_cast<void*>(clear<T>)},
+                           {0, nullptr}};
+
+}  // namespace
+
+void harness::bind_simulation(nb::module_& m) {
+  m.attr("NANOS") = NANOS;
+  m.attr("START_NS") = START_NS;
+  m.attr("RETRANSMIT_NS") = RETRANSMIT_NS;
+  m.attr("LOOPBACK_NS") = LOOPBACK_NS;
+  nb::class_<Clock>(m, "Clock")
+      .def(nb::init<int64_t>(), "epoch_ns"_a)
+      .def_ro("drift_ppm", &Clock::drift_ppm)
+      .def_ro("offset_ns", &Clock::offset_ns)
+      .def("count", &Clock::count, "true"_a)
+      .def("wall", &Clock::wall, "true"_a)
+      .def("true", &Clock::true_time, "counted"_a)
+      .def("drift", &Clock::drift, "true"_a, "ppm"_a)
+      .def("jump", &Clock::jump, "ns"_a);
+  nb::class_<Callback>(m, "Callback", nb::type_slots(collected<Callback>))
+      .def(
+          "__init__",
+          [](Callback* self, nb::object call, nb::tuple args, nb::object context) {
+            new (self) Callback{std::move(call), std::move(args), std::move(context)};
+          },
+          "call"_a, "args"_a, "context"_a)
+      .def("cancel",
+           [](Callback& self) {
+             self.cancelled = true;
+             self.drop();
+           })
+      .def("cancelled", [](const Callback& self) { return self.cancelled; })
+      .def("when", [](const Callback& self) { return self.when; });
+  nb::class_<Processor>(m, "Processor", nb::type_slots(collected<Processor>))
+      .def(nb::init<nb::object, nb::str>(), "clock"_a, "lane"_a)
+      .def_rw("busy_until", &Processor::busy_until)
+      .def_rw("runs", &Processor::runs);
+  nb::class_<Events>(m, "Events", nb::type_slots(collected<Events>))
+      .def(nb::init<nb::object, nb::object, nb::object>(), "loop"_a, "process"_a, "clock"_a)
+      .def_ro("now", &Events::now)
+      .def("time", &Events::time)
+      .def("call_soon", &Events::call_soon, "callback"_a, "args"_a, "context"_a = nb::none())
+      .def("call_later", &Events::call_later, "delay"_a, "callback"_a, "args"_a,
+           "context"_a = nb::none())
+      .def("call_at", &Events::call_at, "when"_a, "callback"_a, "args"_a, "context"_a = nb::none())
+      .def("at", &Events::at, "true"_a, "lane"_a, "do"_a, "args"_a)
+      .def("run_at", &Events::run_at, "true"_a, "lane"_a, "callback"_a)
+      .def("deliver_at", &Events::deliver_at, "true"_a, "lane"_a, "process"_a.none(), "callback"_a)
+      .def("deliver", &Events::deliver, "process"_a.none(), "callback"_a)
+      .def("resume", &Events::resume, "process"_a)
+      .def("reset_timers", &Events::reset_timers, "clock"_a)
+      .def("run", &Events::run)
+      .def("stop", &Events::stop)
+      .def("end", &Events::end);
+  nb::class_<TraceText>(m, "TraceText", nb::type_slots(collected<TraceText>))
+      .def(nb::init<nb::object>(), "write"_a)
+      .def_ro("count", &TraceText::count)
+      .def_rw("sealed", &TraceText::sealed)
+      .def("add", &TraceText::add, "now"_a, "what"_a)
+      .def("flush", &TraceText::flush);
+  nb::class_<Link>(m, "Link")
+      .def(nb::init<nb::str, nb::str, nb::object, nb::object, TraceText&>(), "source"_a, "sink"_a,
+           "delays"_a, "rng"_a, "trace"_a, nb::keep_alive<1, 6>())
+      .def_ro("source", &Link::source)
+      .def_ro("sink", &Link::sink)
+      .def_rw("cut", &Link::cut)
+      .def_rw("loss_per_1024", &Link::loss_per_1024)
+      .def_ro("extra_ns", &Link::extra_ns)
+      .def_ro("bytes_per_s", &Link::bytes_per_s)
+      .def_ro("passed", &Link::passed)
+      .def_rw("held_total", &Link::held_total)
+      .def_rw("held_now", &Link::held_now)
+      .def_ro("delayed", &Link::delayed)
+      .def_rw("dropped", &Link::dropped)
+      .def_ro("lost", &Link::lost)
+      .def("reshape", &Link::reshape, "delay_ns"_a, "jitter_ns"_a, "bytes_per_s"_a)
+      .def("latency", &Link::latency)
+      .def("send", &Link::send, "now"_a, "connection"_a, "kind"_a, "size"_a, "checksum"_a,
+           "earliest"_a, "later"_a);
+}

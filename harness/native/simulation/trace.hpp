@@ -1,0 +1,65 @@
+// The text of a simulated run's trace, a line for each event.
+#pragma once
+
+#include <nanobind/nanobind.h>
+
+#include <charconv>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "simulation/clock.hpp"
+
+namespace harness {
+
+namespace nb = nanobind;
+
+// Append a number, with zeros before it up to a width. snprintf takes several times as long.
+inline void append_number(std::string& text, int64_t number, size_t width = 0, int base = 10) {
+  char digits[24];
+  char* end = std::to_chars(digits, digits + sizeof digits, number, base).ptr;
+  auto length = static_cast<size_t>(end - digits);
+  if (length < width) text.append(width - length, '0');
+  text.append(digits, length);
+}
+
+class TraceText {
+ public:
+  int64_t count = 0;    // of the lines
+  bool sealed = false;  // ignores later ones
+
+  // `write`: is given the text in pieces.
+  explicit TraceText(nb::object write) : write_(std::move(write)) {}
+
+  void add(int64_t now, std::string_view what) {
+    if (sealed) return;
+    int64_t passed = now - START_NS;
+    append_number(text_, passed / NANOS);
+    text_.push_back('.');
+    append_number(text_, passed % NANOS, 9);
+    text_.append(" ").append(what).push_back('\n');
+    count++;
+    if (text_.size() >= PIECE_BYTES) flush();
+  }
+
+  void flush() {
+    std::string piece = std::exchange(text_, {});
+    if (!piece.empty()) write_(nb::bytes(piece.data(), piece.size()));
+  }
+
+  int traverse(visitproc visit, void* arg) const {
+    Py_VISIT(write_.ptr());
+    return 0;
+  }
+
+  void drop() { write_.reset(); }
+
+ private:
+  static constexpr size_t PIECE_BYTES = 1 << 16;
+
+  nb::object write_;
+  std::string text_;
+};
+
+}  // namespace harness
