@@ -199,7 +199,7 @@ def _proxies() -> set[str]:
             environment = (entry / "environ").read_bytes().split(b"\0")
         except OSError:
             continue
-        if b"harness.environments.proxy" in command and mark in environment:
+        if b"harness.environments.fault_proxy.server" in command and mark in environment:
             found.add(entry.name)
     return found
 

@@ -14,9 +14,8 @@ import pytest
 from harness import pipeline
 from harness.checkers.datatypes.set import FAILED, LOST, NEVER, TWICE
 from harness.db import TargetOptions
-from harness.environments.listeners import answers
 from harness.environments.local import LocalEnvironment
-from harness.environments.ports import Ports
+from harness.environments.ports import Ports, answers
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import Unreachable
 from harness.history import read_history

@@ -1,6 +1,17 @@
 """Environments: where the nodes of a run live.
 
 `protocol` defines the interface of all environments, and the capabilities that only some have.
-`local` runs processes on this machine, every link through the fault `proxy`; `simulated` runs them
-in a simulated world; `external` uses servers that already run. Each is registered by entry point.
+Each environment is registered by entry point:
+
+    simulated   coroutines in a deterministic simulation
+    local       processes on this machine, with every link through the `fault_proxy`
+    netns       processes in network namespaces
+    docker      new or existing containers
+    ssh         processes or services on remote hosts
+    external    servers that are already running, of which only the addresses are known
+
+The last four use the `fault_proxy` for clients; `netns`, `docker` and `ssh` cut the links between
+nodes in the kernel (`network`). `real` is the base of all but `simulated`, `preload` injects disk
+and clock faults, and `guard` cleans up after a harness that was killed. Knowledge of particular
+databases comes from `plugins`.
 """

@@ -7,9 +7,9 @@ servers themselves can be told to do.
 
 from __future__ import annotations
 
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.nodes import node_names
 from harness.environments.protocol import EnvironmentOptions
-from harness.environments.proxy_control import ProxyControl
 from harness.environments.real import RealTime
 from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo

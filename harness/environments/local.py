@@ -14,13 +14,12 @@ import sys
 from collections.abc import Sequence
 from itertools import product
 
-from harness.environments import listeners
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.nodes import CLIENT, node_names
-from harness.environments.ports import LOOPBACK, Ports
+from harness.environments.ports import LOOPBACK, Ports, answers, kill_listeners
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import Processes
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
-from harness.environments.proxy_control import ProxyControl
 from harness.environments.real import RealTime
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
@@ -163,7 +162,7 @@ class LocalEnvironment(LocalProcesses):
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
-        if await listeners.answers(self._ports[process, CLIENT]):
+        if await answers(self._ports[process, CLIENT]):
             self._survivors[process] = None  # no descendant: a service manager started it
             return
         await self.proxy.died(process, drop_held=drop_held)
@@ -174,7 +173,7 @@ class LocalEnvironment(LocalProcesses):
     async def stop(self) -> None:
         await self._running.stop_all()
         for name in self._running.names():  # a server may have outlived its launcher
-            await listeners.kill(self._ports[name, CLIENT], self._run_dir)
+            await kill_listeners(self._ports[name, CLIENT], self._run_dir)
         await super().stop()
         self._reserved.close()
 

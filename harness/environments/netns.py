@@ -19,10 +19,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from harness.environments import delay_line, tcp
-from harness.environments.cuts import Placed
-from harness.environments.firewall import Endpoint, table_name
 from harness.environments.local import LocalProcesses
+from harness.environments.network import delay_line, tcp
+from harness.environments.network.cuts import Placed
+from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec

@@ -1,19 +1,22 @@
-"""Ports for servers on this machine that nobody else takes before the servers bind them.
+"""Reserves ports for servers on this machine, and finds the processes that listen on a port.
 
-They are outside the range from which the kernel assigns ports to outgoing connections, where that
-leaves any, and a lock keeps other runs of the harness away from them for as long as this process
-lives. On Linux it is an abstract address of a Unix socket, which all users and containers with the
-same network share; elsewhere it is a file.
+Reserved ports are outside the range from which the kernel assigns ports to outgoing connections, if
+possible, and a lock keeps other runs away from them for as long as this process lives. On Linux the
+lock is an abstract address of a Unix socket, which all users and containers in one network
+namespace share; elsewhere it is a file.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import fcntl
 import os
+import signal
 import socket
 import sys
 import tempfile
+from collections.abc import Iterable
 from itertools import chain
 from pathlib import Path
 
@@ -23,6 +26,8 @@ LOOPBACK = "127.0.0.1"
 FIRST, LAST = 15_000, 61_000
 DEFAULT_RANGE = (32_768, 60_999)
 _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
+CONNECT_S = 0.2
+_LISTENS = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
 class Ports:
@@ -93,3 +98,55 @@ def _assigned_by_the_kernel() -> tuple[int, int]:
         return int(low), int(high)
     except (OSError, ValueError):
         return DEFAULT_RANGE
+
+
+async def answers(port: int) -> bool:
+    """Return whether something accepts connections on a port of the loopback interface."""
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(LOOPBACK, port)
+    except (OSError, TimeoutError):
+        return False
+    writer.close()
+    with contextlib.suppress(OSError):
+        await writer.wait_closed()
+    return True
+
+
+async def kill_listeners(port: int, folder: Path) -> None:
+    """SIGKILL the processes that listen on a port and work in a folder, where they can be found."""
+    if not await answers(port):
+        return
+    for pid in listening(port):
+        with contextlib.suppress(OSError):
+            if _works_in(pid, folder):
+                os.kill(pid, signal.SIGKILL)
+
+
+def _works_in(pid: int, folder: Path) -> bool:
+    return Path(f"/proc/{pid}/cwd").resolve().is_relative_to(folder.resolve())
+
+
+def listening(port: int | None = None, among: Iterable[int] | None = None) -> list[int]:
+    """Return the ids of this user's processes that listen on a port; none without /proc. Without
+    `port`, any port counts. `among`: the candidates, which share a network namespace; their order
+    is kept."""
+    if among is None:
+        pids, net = sorted(int(path.name) for path in Path("/proc").glob("[0-9]*")), "/proc/net"
+    else:
+        pids = list(among)
+        net = f"/proc/{pids[0] if pids else 'self'}/net"
+    inodes = set()
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(OSError):
+            for line in Path(f"{net}/{table}").read_text().splitlines()[1:]:
+                columns = line.split()
+                at = int(columns[1].rpartition(":")[2], 16)
+                if columns[3] == _LISTENS and port in (None, at):
+                    inodes.add(f"socket:[{columns[9]}]")
+    found = []
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            if any(os.readlink(link) in inodes for link in Path(f"/proc/{pid}/fd").iterdir()):
+                found.append(pid)
+    return found

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from harness.environments import listeners
+from harness.environments.ports import listening
 from harness.environments.preload.orders import OWN
 from harness.environments.process_tree import STOPPED, ProcessTree, new_marker, set_marker, status
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
@@ -281,7 +281,7 @@ async def _find_daemon(running: _Running) -> bool:
     running.server_pid = None
     deadline = time.monotonic() + DAEMON_START_S
     while (members := running.tree.members()) and time.monotonic() < deadline:
-        running.server_pid = next(iter(listeners.listening(among=members)), None)
+        running.server_pid = next(iter(listening(among=members)), None)
         if running.server_pid is not None:
             return True
         await asyncio.sleep(POLL_S)

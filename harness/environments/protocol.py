@@ -520,7 +520,7 @@ PRIMARY: Final = "primary"  # stands for a process where there is one address fo
 @runtime_checkable
 class ServesApplications(Environment, Protocol):
     """An environment whose servers other programs reach, too. `trusted`: a folder with what these
-    need to trust the addresses, see `harness.environments.certificates`; None without TLS."""
+    need to trust the addresses, see `fault_proxy.certificates`; None without TLS."""
 
     trusted: Path | None
 

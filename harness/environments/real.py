@@ -9,8 +9,9 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-from harness.environments.cuts import CutNetwork
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.guard import Guard, take_over
+from harness.environments.network.cuts import CutNetwork
 from harness.environments.nodes import CLIENT, link_on, undeclared_port
 from harness.environments.plugins import announced_hosts
 from harness.environments.ports import LOOPBACK
@@ -22,7 +23,6 @@ from harness.environments.protocol import (
     HasMonitors,
     Heard,
 )
-from harness.environments.proxy_control import ProxyControl
 from harness.environments.shielded import shielded
 from harness.host import Address
 

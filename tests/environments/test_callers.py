@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments import callers
-from harness.environments.proxy_control import ProxyControl
+from harness.environments.fault_proxy import callers
+from harness.environments.fault_proxy.control import ProxyControl
 
 pytestmark = pytest.mark.real
 SENDS = """

@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from harness.environments.cuts import CutNetwork, Placed
-from harness.environments.firewall import Endpoint
+from harness.environments.network.cuts import CutNetwork, Placed
+from harness.environments.network.firewall import Endpoint
 from harness.errors import EnvironmentFailed
 
 

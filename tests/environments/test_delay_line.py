@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from harness.environments import firewall, shaping
-from harness.environments.firewall import Endpoint
-from harness.environments.shaping import Delay
+from harness.environments.network import firewall, shaping
+from harness.environments.network.firewall import Endpoint
+from harness.environments.network.shaping import Delay
 from tests.environments.test_firewall import N1, N2, Pair, pair  # noqa: F401
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]

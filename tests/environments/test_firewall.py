@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments import firewall, shaping
-from harness.environments.firewall import Endpoint, Rule
+from harness.environments.network import firewall, shaping
+from harness.environments.network.firewall import Endpoint, Rule
 from harness.environments.shell import LocalShell
 from harness.errors import EnvironmentFailed
 

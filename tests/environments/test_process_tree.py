@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.process_tree import status
 from harness.environments.processes import Processes
 from harness.environments.protocol import Exit, ProcessSpec
-from harness.environments.proxy_control import ProxyControl
 from harness.environments.ssh import scripts, supervisors
 from harness.environments.ssh.process_tree import FUNCTIONS
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
-from harness.environments.proxy_control import ProxyControl
 from harness.errors import EnvironmentFailed
 from harness.redis.application.recording import frames
 from tests.support.conditions import closed_port
@@ -310,7 +310,7 @@ def test_a_wrong_command_is_an_error_and_the_proxy_goes_on(tmp_path: Path) -> No
 def test_it_ends_with_its_parent_and_kills_the_processes_it_guards(tmp_path: Path) -> None:
     sleeper = subprocess.Popen(["sleep", "600"], start_new_session=True)
     proxy = subprocess.Popen(
-        [sys.executable, "-m", "harness.environments.proxy", "0"],
+        [sys.executable, "-m", "harness.environments.fault_proxy.server", "0"],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
     )  # fmt: skip
     assert proxy.stdin is not None

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.environments.fault_proxy import BUNDLE, CA
+from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
-from harness.environments.proxy_control import ProxyControl
-from harness.environments.trust_files import BUNDLE, CA
 from tests.environments.test_proxy import BOTH, Echo, exchange, with_proxy
 
 pytestmark = pytest.mark.real

@@ -37,7 +37,7 @@ PROGRESS = "harness/cli/text.py"
 # The folders of results are named by the real time, also those of simulated runs, and what is told
 # of finished runs has it.
 MAY_KNOW_THE_TIME = {
-    "harness/environments/certificates.py",
+    "harness/environments/fault_proxy/certificates.py",
     "harness/results/runs.py",
     "harness/running/record.py",
     "harness/cli/outputs.py",

@@ -149,7 +149,7 @@ def test_a_fault_ends_by_itself_and_a_database_too(harness: Harness, nothing_lef
 @pytest.mark.parametrize(
     ("part", "why"),
     [("harness.testing.daemon", "its process was killed"),
-     ("harness.environments.proxy", "the fault proxy exited unexpectedly"),
+     ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
      ("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip
 def test_nothing_goes_on_when_a_part_is_killed(

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 from typing import Any
 
-from harness.environments.cuts import Placed
 from harness.environments.docker.engine import Deaths, in_thread, shell_of, state_of
-from harness.environments.firewall import Endpoint, table_name
+from harness.environments.network.cuts import Placed
+from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.preload.machines import Preloading
 from harness.environments.processes import was_killed

@@ -18,7 +18,7 @@ from typing import Any
 
 from harness.environments.docker.engine import OWNER, RUN, connect, owner
 from harness.environments.guard import in_use
-from harness.environments.shaping import stop_script
+from harness.environments.network.shaping import stop_script
 from harness.environments.shell import as_root
 
 

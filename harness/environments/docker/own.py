@@ -11,7 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.environments import tcp
 from harness.environments.docker import image
 from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.engine import (
@@ -27,6 +26,7 @@ from harness.environments.docker.engine import (
     state_of,
 )
 from harness.environments.files_needed import PACKAGES, package_files, server_files
+from harness.environments.network import tcp
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.processes import count_lines, tail, write_files

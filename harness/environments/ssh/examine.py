@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.environments import shaping
+from harness.environments.network import shaping
 from harness.environments.plugins import executables
 from harness.environments.ssh import scripts
 from harness.environments.ssh.configured import parse_hosts

@@ -16,8 +16,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 
-from harness.environments.cuts import CutNetwork, Placed
-from harness.environments.firewall import Endpoint, table_name
+from harness.environments.network.cuts import CutNetwork, Placed
+from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.shell import Shell
 from harness.environments.ssh import scripts

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness.environments.firewall import Endpoint, table_name
+from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.plugins import executable
 from harness.environments.preload.machines import Preloading

@@ -13,8 +13,8 @@ import base64
 import shlex
 from collections.abc import Mapping, Sequence
 
+from harness.environments.network.shaping import stop_script
 from harness.environments.process_tree import new_marker
-from harness.environments.shaping import stop_script
 from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 
 BEAT_S = 1.0

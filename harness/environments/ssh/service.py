@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from functools import partial
 
-from harness.environments.firewall import Endpoint, table_name
+from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
 from harness.environments.ssh import supervisors

@@ -9,8 +9,8 @@ from typing import Final
 from urllib.parse import quote
 
 from harness.db import Database, MovesSlots, TargetOptions
+from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.protocol import PRIMARY, ServesApplications
-from harness.environments.trust_files import BUNDLE, CA
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials

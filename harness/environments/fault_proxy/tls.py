@@ -20,7 +20,9 @@ class Secured:
     to trust us. `servers`: how to speak to these; None: without TLS."""
 
     def __init__(self, folder: Path, servers: ssl.SSLContext | None = None) -> None:
-        from harness.environments.certificates import certified  # slow, and needed only for TLS
+        from harness.environments.fault_proxy.certificates import (
+            certified,  # slow, and needed only for TLS
+        )
 
         self._own = certified(folder)
         self._servers = servers

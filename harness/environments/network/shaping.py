@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.environments.firewall import PRIORITY, Endpoint, family
+from harness.environments.network.firewall import PRIORITY, Endpoint, family
 from harness.environments.shell import Shell
 
 HANDLE = "1f"

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from harness.environments.trust_files import BUNDLE, CA
+from harness.environments.fault_proxy import BUNDLE, CA
 
 VALID: Final = datetime.timedelta(days=30)
 SKEW: Final = datetime.timedelta(days=1)  # of the clocks of containers

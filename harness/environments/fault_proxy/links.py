@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from harness.environments.fault_proxy.tls import Secured
 from harness.environments.ports import LOOPBACK
-from harness.environments.secured import Secured
 from harness.host import Address
 from harness.inputs.addresses import is_socket, shown
 from harness.native._core import Traffic

@@ -34,7 +34,7 @@ class ProxyControl:
     async def open(self) -> None:
         with self._log.open("wb") as log:
             self._process = await asyncio.create_subprocess_exec(
-                *python_command("harness.environments.proxy", str(self._seed)),
+                *python_command("harness.environments.fault_proxy.server", str(self._seed)),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -108,8 +108,8 @@ class ProxyControl:
         return int(await self.ask("public", source=source, sink=sink, hosts=hosts))
 
     async def secure(self, folder: Path, servers: Credentials | None = None) -> None:
-        """Let other programs in with TLS only, see `harness.environments.secured`. `servers`: how
-        to speak TLS to these; None if they are without."""
+        """Require TLS from applications, see `tls`. `servers`: the TLS settings for connecting to
+        the servers; None if they do not use TLS."""
         names = "tls_ca", "tls_cert", "any_name"  # and no password
         its = None if servers is None else {name: getattr(servers, name) for name in names}
         await self.ask("secure", folder=str(folder), servers=its)

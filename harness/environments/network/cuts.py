@@ -13,12 +13,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from harness.environments import firewall, shaping
-from harness.environments.firewall import Endpoint, Rule
+from harness.environments.fault_proxy.control import ProxyControl
+from harness.environments.network import firewall, shaping
+from harness.environments.network.firewall import Endpoint, Rule
+from harness.environments.network.shaping import Delay
 from harness.environments.nodes import link_on
 from harness.environments.protocol import Grudge
-from harness.environments.proxy_control import ProxyControl
-from harness.environments.shaping import Delay
 from harness.environments.shell import Shell, ZoneGone
 from harness.errors import EnvironmentFailed
 

@@ -12,10 +12,10 @@ from pathlib import Path
 from socket import socket
 from typing import Any, Final
 
-from harness.environments.links import Accepted, Link, Pair, Port, numbers_of
+from harness.environments.fault_proxy.links import Accepted, Link, Pair, Port, numbers_of
+from harness.environments.fault_proxy.tls import Secured
 from harness.environments.plugins import Rewriter, rewriters
 from harness.environments.ports import LOOPBACK
-from harness.environments.secured import Secured
 from harness.inputs.credentials import Credentials
 from harness.native._core import Traffic
 

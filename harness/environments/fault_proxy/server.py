@@ -1,21 +1,20 @@
-"""The fault proxy: forwards every TCP link of a local run, in a separate process.
+"""The fault proxy's process, which forwards the TCP connections of a run.
 
-`python -m harness.environments.proxy` reads commands as JSON lines from stdin and answers on
-stdout. When stdin ends (the harness has ended, for whatever reason) it kills the processes that it
-guards, and exits. As a separate process it takes no time of the clients' event loop.
+It reads commands as JSON lines from stdin and replies on stdout. When stdin ends, because the
+harness has exited for whatever reason, it kills the processes that it guards, and exits. As a
+separate process it takes no time from the clients' event loop.
 
 A link (a, b) is all connections that a has opened to b. They carry two directed flows, (a, b) and
 (b, a). A cut flow holds its bytes while the connection stays open, as in a network partition: after
-healing they arrive in order, those of a sender that closed meanwhile included. A connection
-attempted during a cut is established once the cut heals.
+healing they arrive in order, even if the sender has closed meanwhile. A connection attempted during
+a cut is established once the cut heals.
 
-Here connections are accepted, and it is found who calls; their bytes are copied, held and recorded
-in the native core (`harness/native/proxy/traffic.hpp`), where a request costs a fraction of what
-asyncio takes for it.
+Python accepts connections and identifies the caller. The native core copies, holds and records the
+bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
 
-A port belongs to one link, or all processes reach one of them by the same port: who calls is found
-by the owner of the socket. A named port has its own links, such as (a/peer, b/peer); a fault on
-(a, b) applies to these too.
+A port of the proxy belongs to one link, or is shared by all peers of a process; then the owner of
+the socket identifies the caller. A named port has its own links, such as (a/peer, b/peer), and a
+fault on (a, b) applies to these too.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ from functools import partial
 from socket import socket
 from typing import Any
 
-from harness.environments.callers import caller
-from harness.environments.links import Accepted, Flow, Link, Pair, Port
+from harness.environments.fault_proxy.applications import Programs
+from harness.environments.fault_proxy.callers import caller
+from harness.environments.fault_proxy.links import Accepted, Flow, Link, Pair, Port
 from harness.environments.nodes import CLIENT, link_on, on_port
 from harness.environments.process_tree import ProcessTree
-from harness.environments.programs import Programs
 from harness.native._core import Traffic
 
 COUNTERS = ("passed", "held_total", "delayed", "held_now", "dropped")
