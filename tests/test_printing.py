@@ -96,7 +96,8 @@ PRINTING = ("print", "click.echo", "click.secho", "click.style", "sys.stdout.wri
 
 def test_commands_print_by_echo_alone() -> None:
     """But for what processes of ours say to each other."""
-    talk = {"harness/host.py", "harness/environments/fault_proxy/server.py", "harness/environments/guard.py",
+    talk = {"harness/host.py", "harness/environments/fault_proxy/server.py",
+            "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",
                 "harness/environments/network/delay_line.py"}  # fmt: skip
     others = {"harness/cli/text.py"}  # the progress line, and the stream itself

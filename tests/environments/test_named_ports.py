@@ -1,0 +1,172 @@
+"""Every environment that starts nodes gives each named port an address and fault links."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import subprocess
+import sys
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from harness.compat.plugins import adapt
+from harness.environments.nodes import on_port
+from harness.environments.protocol import (
+    CanAnnounce,
+    EnvironmentOptions,
+    ProcessSpec,
+    Remote,
+    prepare_ports,
+)
+from harness.errors import UsageError
+from harness.inputs.placement import Place
+from harness.registry import load
+from tests.environments import relay
+from tests.extensions.environment import InProcess
+
+PORTS = ("client", "peer")
+SOURCE = Path(relay.__file__).read_bytes()
+TIMEOUT_S = 20
+CUT_S = 0.1  # a cut link never replies, so a short timeout cannot fail the test
+
+
+def make(name: str, folder: Path, **options):
+    return load("harness.environments", name)(
+        EnvironmentOptions(nodes=2, run_dir=folder, **options)
+    )
+
+
+async def start(env, node: str, python: str) -> None:
+    host, _ = env.control_address(node)
+    arguments = [node, host, *(str(env.control_address(node, port)[1]) for port in PORTS)]
+    spec = ProcessSpec(
+        name=node,
+        node=node,
+        argv=[python, "-S", "relay.py", *arguments],
+        files={"relay.py": SOURCE},
+        main=partial(relay.serve, *arguments),
+    )
+    await env.start(spec)
+    async with asyncio.timeout(TIMEOUT_S):
+        while True:
+            with contextlib.suppress(OSError):
+                if await relay.request(*env.control_address(node)):
+                    return
+            await asyncio.sleep(0.02)
+
+
+async def n1_to_n2(env, port: str, timeout_s: float = TIMEOUT_S) -> str:
+    host, number = env.address("n2", seen_from="n1", port=port)
+    return await relay.request(*env.control_address("n1"), f"{host} {number} {timeout_s}")
+
+
+def check_links(env, *, announce: bool) -> None:
+    prepare_ports(env, PORTS, announce=announce)
+    python = env.program("python", None) if isinstance(env, Remote) else sys.executable
+
+    async def scenario() -> None:
+        await env.open()
+        for node in env.nodes:
+            await start(env, node, python)
+        for port in PORTS:
+            assert await n1_to_n2(env, port) == f"n2 {port}"
+            assert (
+                await relay.request(*env.address("n2", seen_from="c1", port=port)) == f"n2 {port}"
+            )
+            addresses = {env.address("n2", seen_from=node, port=port) for node in env.nodes}
+            assert len(addresses) == 1 or not announce
+
+        await env.network.apply({"n2": frozenset({"n1", "c1"})})
+        for port in PORTS:
+            assert await n1_to_n2(env, port, CUT_S) == "timeout"
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(CUT_S):
+                    await relay.request(*env.address("n2", seen_from="c1", port=port))
+
+        if isinstance(env, CanAnnounce):
+            await env.network.apply({on_port("n2", "peer"): frozenset({on_port("n1", "peer")})})
+            assert await n1_to_n2(env, "peer", CUT_S) == "timeout"
+            assert await n1_to_n2(env, "client") == "n2 client"
+
+        await env.network.heal()
+        assert await n1_to_n2(env, "peer") == "n2 peer"
+        with pytest.raises(UsageError, match="port 'admin', which is not in its `ports`"):
+            env.address("n2", seen_from="n1", port="admin")
+
+    async def main() -> None:
+        try:
+            await scenario()
+        finally:
+            await env.close()
+
+    env.run(main())
+
+
+def test_simulated_ports(tmp_path: Path) -> None:
+    check_links(make("simulated", tmp_path), announce=True)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("announce", [False, True])
+def test_local_ports(tmp_path: Path, announce: bool) -> None:
+    if announce and sys.platform != "linux":
+        pytest.skip("only Linux identifies the process that opened a connection")
+    check_links(make("local", tmp_path), announce=announce)
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("namespaces")
+def test_ports_in_namespaces(tmp_path: Path) -> None:
+    check_links(make("netns", tmp_path), announce=True)
+
+
+@pytest.mark.real
+@pytest.mark.soak
+def test_ports_in_containers(tmp_path: Path, engine) -> None:
+    """The check runs in the engine's network namespace, where the containers are reachable."""
+    script = (
+        f"from {__name__} import Path, check_links, make\n"
+        f"check_links(make('docker', Path({str(tmp_path)!r})), announce=True)"
+    )
+    argv = [*engine.prefix, sys.executable, "-c", script]
+    subprocess.run(argv, env=os.environ | engine.env, cwd=Path(__file__).parents[2], check=True)
+
+
+@pytest.mark.real
+@pytest.mark.soak
+def test_ports_on_hosts(tmp_path: Path, ssh) -> None:
+    place = Place(
+        hosts=",".join(f"root@{address}" for address in ssh.addresses[:2]),
+        identity=str(ssh.identity),
+        known_hosts=str(ssh.known_hosts),
+    )
+    check_links(make("ssh", tmp_path, place=place), announce=True)
+
+
+def test_an_environment_with_one_port_refuses_a_second(tmp_path: Path) -> None:
+    env = InProcess(EnvironmentOptions(nodes=2, run_dir=tmp_path))
+    prepare_ports(env, ["client"], announce=True)
+    with pytest.raises(UsageError, match="only one port, but the database also needs: peer"):
+        prepare_ports(env, PORTS)
+
+
+def test_an_environment_that_knows_only_the_cluster_bus_is_adapted(tmp_path: Path) -> None:
+    class WithBus(InProcess):
+        def announce(self, *, bus: bool) -> None:
+            self.bus = bus
+
+        def bus_address(self, process: str):
+            return 16_000, ("10.0.0.1", 26_000)
+
+        def control_address(self, process: str):
+            return "127.0.0.1", 6000
+
+    env = adapt("environment", WithBus)(EnvironmentOptions(nodes=2, run_dir=tmp_path))
+    prepare_ports(env, ["client", "bus"], announce=True)
+    assert env.bus is True
+    assert env.control_address("n1") == ("127.0.0.1", 6000)
+    assert env.control_address("n1", "bus") == ("127.0.0.1", 16_000)
+    assert env.address("n1", seen_from="n2", port="bus") == ("10.0.0.1", 26_000)
