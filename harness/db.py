@@ -20,7 +20,13 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Protocol, runtime_checkable
 
 from harness.client import Client
-from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
+from harness.environments.protocol import (
+    CanRevive,
+    CanStart,
+    Environment,
+    ProcessSpec,
+    prepare_ports,
+)
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Digests, LogEntry, NodeRole, What
 from harness.history.record import Promise, TargetInfo
@@ -156,7 +162,9 @@ class Database:
     Attributes:
         name: The name in results and messages.
         version: The version in results.
-        ports: The names of the ports on which each node listens. Clients use the first.
+        ports: The names of the ports on which each node listens. Clients use `client`.
+        announce: The nodes send their own addresses to their peers, so each node needs one address
+            that is valid for all of them.
         clients: The `Client` class for each supported workload, by the workload's name.
         protocol: The plug-in that provides the clients instead, such as `redis`.
         features: Facts about the database; may be a property.
@@ -165,6 +173,7 @@ class Database:
     name: str = "database"
     version: str = "unknown"
     ports: Sequence[str] = ("client",)
+    announce: bool = False
     clients: Mapping[str, type[Client]] = {}
     protocol: str = ""
     features: Features = Features()
@@ -173,6 +182,7 @@ class Database:
         """Start nothing yet. Raises `UsageError` for unsupported options."""
         self.env = env
         self.options = options
+        prepare_ports(env, self.ports, announce=self.announce)
         self._leaders: Sequence[str] = ()
         self._polled_at: int | None = None  # None before the start and after the end
         self._polling: asyncio.Task[None] | None = None

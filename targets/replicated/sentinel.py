@@ -91,6 +91,7 @@ class Sentinel(Vanilla):
     containers). Clients query the Sentinels for the primary's address."""
 
     name = "sentinel"
+    announce = True
     elects = True
     settings = {
         **OWN,
@@ -140,7 +141,6 @@ class Sentinel(Vanilla):
                 f"{self.version}"
             )
         self._balancer = None if balancer is None else Balancer(env, balancer)
-        env.announce()
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:

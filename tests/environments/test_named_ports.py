@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.compat.plugins import adapt
+from harness.db import Database, TargetOptions
 from harness.environments.nodes import on_port
 from harness.environments.protocol import (
     CanAnnounce,
@@ -64,7 +65,7 @@ async def n1_to_n2(env, port: str, timeout_s: float = TIMEOUT_S) -> str:
 
 
 def check_links(env, *, announce: bool) -> None:
-    prepare_ports(env, PORTS, announce=announce)
+    type("Relays", (Database,), {"ports": PORTS, "announce": announce})(env, TargetOptions())
     python = env.program("python", None) if isinstance(env, Remote) else sys.executable
 
     async def scenario() -> None:

@@ -58,6 +58,8 @@ class Cluster(Vanilla):
     (`--nodes`; one address is enough). Clients route by slot, and follow MOVED and ASK."""
 
     name = "cluster"
+    ports = ("client", BUS)
+    announce = True
     elects = True
     hunting = OF_CLUSTER
     usual_nodes = 6
@@ -78,6 +80,8 @@ class Cluster(Vanilla):
             raise UsageError(
                 f"--option {TIMEOUT}={given[TIMEOUT]}: expected a whole number of milliseconds"
             )
+        if starts:
+            self._named_ports = _with_bus(self.name, env)
         self._count = int(shards) if starts else 1
         super().__init__(env, replace(options, options=given))
         self._questions: dict[str, Questions] = {}  # of clients, by host
@@ -99,18 +103,7 @@ class Cluster(Vanilla):
             self._view.reports,
         )
         self._watching: asyncio.Task[None] | None = None
-        if not starts:
-            return
-        if not (isinstance(env, CanAnnounce) and isinstance(env, HasNamedPorts)):
-            raise UsageError(f"target {self.name}: --env {env.name} cannot start a cluster")
-        if env.name == "ssh":
-            raise UsageError(
-                "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
-            )
-        env.declare_ports([BUS])
-        env.announce()
-        self._ports: HasNamedPorts = env
-        if self.version.startswith(("Redis 5", "Redis 6")):
+        if starts and self.version.startswith(("Redis 5", "Redis 6")):
             raise UsageError(
                 f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
             )
@@ -157,8 +150,8 @@ class Cluster(Vanilla):
 
     def _settings(self, node: str) -> dict[str, list[str]]:
         host, port = self._announced(node)
-        _, bus = self._ports.control_address(node, BUS)
-        _, announced_bus = self._ports.address(node, seen_from=node, port=BUS)
+        _, bus = self._named_ports.control_address(node, BUS)
+        _, announced_bus = self._named_ports.address(node, seen_from=node, port=BUS)
         settings = {
             **{name: [value] for name, value in SHORT_TIMEOUTS.items()},
             **super()._settings(node),
@@ -231,7 +224,7 @@ class Cluster(Vanilla):
         await self._members.move_replica(node, shard)
 
     def _gossip_address(self, node: str) -> tuple[str, int, int]:
-        host, bus = self._ports.address(node, seen_from=node, port=BUS)
+        host, bus = self._named_ports.address(node, seen_from=node, port=BUS)
         return host, self._announced(node)[1], bus
 
     # --- recovery
@@ -391,3 +384,14 @@ class Cluster(Vanilla):
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
         asked = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
         return sum(map(int, asked))
+
+
+def _with_bus(target: str, env: Environment) -> HasNamedPorts:
+    """Return the environment if it can start a cluster. Raises `UsageError`."""
+    if not (isinstance(env, CanAnnounce) and isinstance(env, HasNamedPorts)):
+        raise UsageError(f"target {target}: --env {env.name} cannot start a cluster")
+    if env.name == "ssh":
+        raise UsageError(
+            "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
+        )
+    return env
