@@ -1,8 +1,8 @@
-"""Repeats a simulated run and finds the first difference, unless the two are identical.
+"""Repeats a simulated run and finds the first difference from the original, if there is one.
 
-The history is compared line by line with the run's own. The trace is compared by its hash; if it
-differs and the run wrote no trace, the run is repeated once more, in another Python process, and
-the two traces are compared: anything that does not come from the seed makes them differ, too.
+Histories are compared line by line, and traces by their hashes. If the hashes differ and the
+original has no trace file, a second replay runs in another Python process and the two replays are
+compared: any nondeterminism makes them differ, too.
 """
 
 from __future__ import annotations
@@ -24,13 +24,18 @@ from harness.inputs.search_path import python_command
 from harness.pipeline import execute
 from harness.results import Run, history_hash
 
-BEFORE = 10
+CONTEXT_LINES = 10
 
 
 @dataclass(frozen=True, kw_only=True)
 class Difference:
-    """The first line in which two files differ, after up to `BEFORE` lines that they share.
-    `first`, `second`: None if that file had ended."""
+    """The first line in which two files differ.
+
+    Attributes:
+        before: Up to `CONTEXT_LINES` preceding lines.
+        first: The line in the first file; None at the end of that file.
+        second: The line in the second file; None at the end of that file.
+    """
 
     what: str
     line: int
@@ -41,7 +46,8 @@ class Difference:
 
 @dataclass(frozen=True, kw_only=True)
 class Replay:
-    """The result of a replay. `first`, `second`: the hashes of the run and of its repetition."""
+    """The result of a replay. `first` and `second` are the hashes of the original and the
+    replay."""
 
     first: Hashes
     second: Hashes
@@ -71,7 +77,7 @@ def replay(run: Run) -> Replay:
         notes = []
         try:
             _repeat(record, again)
-        except EnvironmentFailed as e:  # the run itself may have ended so
+        except EnvironmentFailed as e:  # the original may have failed in the same way
             notes.append(f"the replay failed: {e}")
         second = again.read_hashes()
         found = [first_difference("history", run.history, again.history)]
@@ -118,7 +124,7 @@ def first_difference(what: str, one: Path, other: Path) -> Difference | None:
     for number, (a, b) in enumerate(zip_longest(_lines(one), _lines(other)), 1):
         if a != b:
             return Difference(what=what, line=number, before=before, first=a, second=b)
-        before = [*before[1 - BEFORE :], str(a)]
+        before = [*before[1 - CONTEXT_LINES :], str(a)]
     return None
 
 
@@ -129,7 +135,8 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 def _other_versions(record: RunRecord, again: Run) -> Iterator[str]:
-    """Yield what has changed: a seed determines the run of the same code only."""
+    """Yield the software versions that have changed. A seed reproduces a run only with the same
+    code."""
     now = again.read_record().versions
     for name, version in record.versions.items():
         if now.get(name) != version:

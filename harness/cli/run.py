@@ -73,8 +73,8 @@ GROUPS = {
 
 
 def once(context: click.Context, option: click.Parameter, given: tuple[str, ...]) -> str:
-    """Return the only value of an option; raises `UsageError` for several, of which a run would
-    take the last."""
+    """Return the only value of an option. Raises `UsageError` for several, since all but the last
+    would be ignored."""
     if len(given) > 1:
         name = option.opts[0]
         several = "pass one list, such as partition,kill" if name == "--nemesis" else "pass it once"
@@ -443,8 +443,8 @@ def command(
 
 
 def make_spec(seed: int, *, concurrency: str, **given: Any) -> Spec:
-    """Return the specification that the options give, without those of `read_login` and
-    `read_faults` that it can't have. Raises `UsageError`."""
+    """Return the spec for options that `read_login` and `read_faults` have processed. Raises
+    `UsageError`."""
     spec = resolved(given_spec(seed, **given))
     workers = parse_concurrency(concurrency, spec.node_count)
     return msgspec.structs.replace(spec, concurrency=workers)
@@ -458,8 +458,8 @@ def given_spec(
     env_options: tuple[str, ...],
     **given: Any,
 ) -> Spec:
-    """Return the same without what the target and the seed add, and with the usual number of
-    clients."""
+    """Return the spec before the target and the seed fill in its defaults, and without
+    --concurrency."""
     place = Place(**{name: given.pop(name) for name in Place.__struct_fields__})
     return Spec(
         seed=seed,
@@ -472,12 +472,12 @@ def given_spec(
 
 
 def read_login(given: dict[str, Any]) -> str | None:
-    """Put what `--nodes` says into the options for it, and return the password, which no
-    specification has. Raises `UsageError`."""
+    """Parse `--nodes` into the options that it implies. Return the password, which is never part of
+    a spec. Raises `UsageError`."""
     texts: tuple[str, ...] = given["nodes"]
     password: str | None = given.pop("password")
     numbers = [place for place, text in enumerate(texts) if text.strip().isdecimal()]
-    # A number adds to nothing: it replaces what was given before it, and is replaced.
+    # Addresses accumulate. A number replaces all earlier values, and any later value replaces it.
     last = numbers[-1] if numbers else -1
     addresses = texts[last + 1 :]
     given["nodes"] = int(texts[last]) if numbers and not addresses else None
@@ -491,7 +491,7 @@ def read_login(given: dict[str, Any]) -> str | None:
 
 
 def read_application(given: dict[str, Any]) -> None:
-    """Read the options about an application, or a driver, and how long it may take. Raises
+    """Parse the options of an application or a driver, including its time limit. Raises
     `UsageError`."""
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
@@ -508,8 +508,7 @@ def read_application(given: dict[str, Any]) -> None:
 
 
 def read_faults(given: dict[str, Any]) -> None:
-    """Read the faults of the user's own, and the numbers that are required of faults. Raises
-    `UsageError`."""
+    """Parse the custom faults and --require-fault. Raises `UsageError`."""
     commands = read_fault_commands(given["fault_commands"], given.pop("fault_file"))
     required = parse_required(given["require_faults"])
     refuse_unused(commands, given["nemesis"], given["plan"])
@@ -547,7 +546,7 @@ def read_fault_commands(given: tuple[tuple[str, str], ...], file: Path | None) -
 
 
 def refuse_unused(commands: dict[str, str], nemesis: str, plan: str | None) -> None:
-    """Raise `UsageError` for a malformed command, and for one that no fault of the run is."""
+    """Raise `UsageError` for a custom fault that is malformed or not used."""
     for name, text in commands.items():
         parse_command(name, text)
         if plan is None and name not in nemesis.split(","):

@@ -1,4 +1,4 @@
-"""`harness shrink`: find the smallest part of a simulated run that shows its violation."""
+"""`harness shrink`: minimize a failing simulated run."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from harness.campaigns.shrinking.shrink import Small, shrink
+from harness.campaigns.shrinking.shrink import Size, shrink
 from harness.cli import screen
 from harness.cli.parameters import SYSTEM_OPTIONS, Command
 from harness.cli.run_output import print_verdict
@@ -43,16 +43,16 @@ def command(run: Path, results_dir: Path) -> int:
     fails. The result is saved as a new run with its own report. The exit code is 0 if the minimized
     run is still invalid, otherwise 1.
     """
-    found = find_run(run)
-    folder = plan_run(results_dir, f"{found.read_record().spec.directory_name}-shrunk")
+    original = find_run(run)
+    folder = plan_run(results_dir, f"{original.read_record().spec.directory_name}-shrunk")
     with LiveLine() as line:
         line("reading the run")
-        done = shrink(found, folder, line)
+        done = shrink(original, folder, line)
     kind = "" if done.kind == done.claim else f": {type_of(done.kind, done.id).many}"
     screen.echo_prose(
         f"minimized in {counted(done.trials, 'attempt')}; the check {done.claim} still fails{kind}"
     )
-    sizes = {"before": _described(done.before), "after": _described(done.after)}
+    sizes = {"before": _describe(done.before), "after": _describe(done.after)}
     for label, size in sizes.items():
         if screen.is_terminal():
             screen.show(screen.paragraph(label, size))
@@ -63,9 +63,9 @@ def command(run: Path, results_dir: Path) -> int:
     return 0 if done.results.valid is False else 1
 
 
-def _described(small: Small) -> str:
-    faults = ", ".join(f.fault for f in small.faults) or "no fault"
-    counts = [(small.operations, "operation"), (small.concurrency, "client"), (small.nodes, "node")]
-    told = ", ".join(counted(count, what) for count, what in counts if count)
-    options = "".join(f", {name}={value}" for name, value in small.options.items())
-    return f"{told}, {small.time_limit_s:g} s, {faults}{options}"
+def _describe(size: Size) -> str:
+    faults = ", ".join(f.fault for f in size.faults) or "no fault"
+    counts = [(size.operations, "operation"), (size.concurrency, "client"), (size.nodes, "node")]
+    amounts = ", ".join(counted(count, what) for count, what in counts if count)
+    options = "".join(f", {name}={value}" for name, value in size.options.items())
+    return f"{amounts}, {size.time_limit_s:g} s, {faults}{options}"

@@ -10,9 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.campaigns.shrinking.shrink import without
-from harness.campaigns.shrinking.steps import first_operations, smallest
-from harness.campaigns.shrinking.trials import Part, Ranked, proving
+from harness.campaigns.shrinking.steps import ddmin, initial_operations, minimize
+from harness.campaigns.shrinking.trials import Candidate, Ranking, unexpected_violations
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.judging.violations import violations
@@ -35,27 +34,27 @@ def test_what_remains_fails_and_each_part_of_it_is_needed(needed: str, left: str
         tried.append(some)
         return set(needed) <= set(some)
 
-    assert "".join(without("abcdefgh", fails)) == left
+    assert "".join(ddmin("abcdefgh", fails)) == left
     assert len(tried) < 80
 
 
 class Scripted:
     """Trials that fail when `needs` says so, without a run."""
 
-    def __init__(self, needs: Callable[[Part], bool]) -> None:
+    def __init__(self, needs: Callable[[Candidate], bool]) -> None:
         self.needs, self.count = needs, 0
 
-    def fails(self, part: Part) -> bool:
+    def fails(self, part: Candidate) -> bool:
         self.count += 1
         return self.needs(part)
 
-    def ranked(self, part: Part) -> Ranked | None:
+    def rank(self, part: Candidate) -> Ranking | None:
         if not self.fails(part):
             return None
-        return Ranked(operations=part.operations or (), least=4, end_s=None)
+        return Ranking(operations=part.operations or (), min_count=4, end_s=None)
 
 
-LARGE = Part(
+LARGE = Candidate(
     spec=Spec(
         target="memorydb", environment="simulated", nodes=6, concurrency=12, time_limit_s=10,
         options={"lease-ms": "500", "shards": "3", "snapshots": "60"}, timeout_s=2.0,
@@ -74,15 +73,15 @@ SHARDS = [
 ]
 
 
-def shrunk(needs: Callable[[Part], bool]) -> tuple[Part, int]:
+def shrunk(needs: Callable[[Candidate], bool]) -> tuple[Candidate, int]:
     trials = Scripted(needs)
-    found = Ranked(operations=LARGE.operations or (), least=4, end_s=None)
-    first = first_operations(trials, LARGE, found)
+    found = Ranking(operations=LARGE.operations or (), min_count=4, end_s=None)
+    first = initial_operations(trials, LARGE, found)
     assert first is not None
-    return smallest(trials, first, SHARDS), trials.count
+    return minimize(trials, first, SHARDS), trials.count
 
 
-def written(part: Part) -> list[int]:
+def written(part: Candidate) -> list[int]:
     return [each.value[1] for each in part.operations or ()]
 
 
@@ -97,7 +96,7 @@ def test_all_that_does_not_matter_goes() -> None:
 
 
 def test_options_shards_and_nodes_that_matter_stay() -> None:
-    def needs(part: Part) -> bool:
+    def needs(part: Candidate) -> bool:
         return part.spec.options.get("shards") == "3" and part.spec.node_count > 4
 
     part, _ = shrunk(lambda part: 7 in written(part) and needs(part))
@@ -110,7 +109,7 @@ def test_options_shards_and_nodes_that_matter_stay() -> None:
 def test_the_fault_of_the_shard_that_stays_meets_the_same_node_by_its_new_name() -> None:
     """n5 is the second node of its shard, which stays alone."""
 
-    def needs(part: Part) -> bool:
+    def needs(part: Candidate) -> bool:
         nodes, victims = part.spec.node_count, {f.arguments["victim"] for f in part.faults}
         return victims >= ({"n2"} if nodes < 3 else {"n5"}) and nodes > 1
 
@@ -120,7 +119,7 @@ def test_the_fault_of_the_shard_that_stays_meets_the_same_node_by_its_new_name()
 
 
 def test_times_that_matter_stay_and_the_fault_comes_sooner() -> None:
-    def needs(part: Part) -> bool:
+    def needs(part: Candidate) -> bool:
         begins = [fault.at_s for fault in part.faults if fault.fault == "pause"]
         return any(each.at_s > begin + 0.4 for each in part.operations or () for begin in begins)
 
@@ -131,7 +130,7 @@ def test_times_that_matter_stay_and_the_fault_comes_sooner() -> None:
 
 
 def test_clients_that_matter_stay() -> None:
-    def needs(part: Part) -> bool:
+    def needs(part: Candidate) -> bool:
         return len({each.client for each in part.operations or ()}) > 2
 
     part, _ = shrunk(needs)
@@ -147,11 +146,11 @@ def test_a_client_keeps_a_number_that_matters() -> None:
 
 
 def test_a_run_whose_operations_can_not_be_repeated_gets_smaller_too() -> None:
-    def needs(part: Part) -> bool:
+    def needs(part: Candidate) -> bool:
         pauses = any(fault.fault == "pause" for fault in part.faults)
         return part.operations is None and pauses and part.spec.concurrency > 4
 
-    part = smallest(Scripted(needs), replace(LARGE, operations=None), SHARDS)
+    part = minimize(Scripted(needs), replace(LARGE, operations=None), SHARDS)
     assert [fault.fault for fault in part.faults] == ["pause"]
     assert part.spec.concurrency == 5
     assert part.spec.time_limit_s < 2
@@ -204,7 +203,7 @@ def test_what_a_target_does_by_design_proves_nothing(tmp_path: Path, seed: int) 
         workload="set", rate=100, options={"appendonly": "no"}, seed=seed,
     )  # fmt: skip
     assert violations(judged.results, judged.recorded)
-    assert not proving(judged)
+    assert not unexpected_violations(judged)
 
 
 def test_a_valid_run_has_nothing_to_shrink(

@@ -1,9 +1,8 @@
-"""Makes a simulated run that shows a violation smaller, down to what the violation needs.
+"""Minimizes a failing simulated run by delta debugging.
 
-Delta debugging over what the run does: its faults, the operations of its clients, the times of
-both, its nodes and its settings. Each trial is a run of its own. It repeats operations that are
-recorded, each at its own time, so that leaving one out changes no other. A trial counts if the
-first violation of the run is there again: the same claim, and the same kind.
+The search removes faults, client operations, idle time, nodes and settings. Each trial is a
+separate run that replays the recorded operations at their recorded times, so removing one operation
+changes no other. A trial fails if it reproduces the most severe violation of the original run.
 """
 
 from __future__ import annotations
@@ -11,9 +10,14 @@ from __future__ import annotations
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.shrinking.steps import first_operations, smallest
-from harness.campaigns.shrinking.steps import without as without
-from harness.campaigns.shrinking.trials import Part, Trials, proving, ranked, repeatable
+from harness.campaigns.shrinking.steps import initial_operations, minimize
+from harness.campaigns.shrinking.trials import (
+    Candidate,
+    Trials,
+    check_simulated,
+    rank,
+    unexpected_violations,
+)
 from harness.errors import UsageError
 from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
 from harness.judging.violations import violations
@@ -24,9 +28,13 @@ from harness.spec import ALL, NONE, Spec
 PLAN = "plan.json"
 
 
-class Small(msgspec.Struct, frozen=True):
-    """What remains of a run. `operations`: how many the clients invoke until the time limit.
-    `options`: of the target."""
+class Size(msgspec.Struct, frozen=True):
+    """The size of a run.
+
+    Attributes:
+        operations: The number of client operations until the time limit.
+        options: The options of the target.
+    """
 
     faults: tuple[PlannedFault, ...]
     concurrency: int
@@ -36,65 +44,78 @@ class Small(msgspec.Struct, frozen=True):
     options: dict[str, str] = {}
 
 
-class Shrunk(msgspec.Struct, frozen=True, kw_only=True):
-    """The result: the claim that had to fail, and the `id` and `kind` of its violation; what there
-    was and what remains, the number of trials, and the verdict on the run that remains."""
+class ShrinkResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a minimization.
+
+    Attributes:
+        claim: The check that had to keep failing; `id` and `kind` identify its violation.
+        trials: The number of candidates that were run.
+        results: The verdict on the minimized run.
+    """
 
     claim: str
     id: str = ""
     kind: str = ""
-    before: Small
-    after: Small
+    before: Size
+    after: Size
     trials: int
     results: Results
 
 
-def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> Shrunk:
-    """Write the smallest run that was found to `into`. Raises `UsageError` for a run that can't be
-    repeated, or that does not fail again."""
-    judged = repeatable(run)
-    proves = proving(judged)
-    shown = proves or violations(judged.results, judged.recorded)
-    if not shown:
+def shrink(run: Run, into: Run, say: Notify = lambda text: None) -> ShrinkResult:
+    """Write the smallest failing run that was found to `into`. Raises `UsageError` if the run was
+    not simulated, or if its failure does not reproduce."""
+    judged = check_simulated(run)
+    unexpected = unexpected_violations(judged)
+    failures = unexpected or violations(judged.results, judged.recorded)
+    if not failures:
         raise UsageError(f"cannot minimize {run.path}: no check failed in this run")
-    wanted = shown[0]
-    record, found = judged.record, ranked(judged, wanted)
-    whole = Part(_spec(record), tuple(record.plan), None)
-    trials = Trials(wanted, say, by_design=not proves)
+    wanted = failures[0]
+    record, ranking = judged.record, rank(judged, wanted)
+    original = Candidate(_spec(record), tuple(record.plan), None)
+    trials = Trials(wanted, say, by_design=not unexpected)
     try:
-        part = first_operations(trials, whole, found)
-        if part is None and trials.fails(whole):
-            part = whole
-        if part is None:
+        candidate = initial_operations(trials, original, ranking)
+        if candidate is None and trials.fails(original):
+            candidate = original
+        if candidate is None:
             raise UsageError(
                 f"cannot minimize {run.path}: the failure does not reproduce, so the code or the "
                 "machine has changed since that run"
             )
         shards = record.found.shards if record.found is not None else []
-        part = smallest(trials, part, shards)
+        candidate = minimize(trials, candidate, shards)
     finally:
         trials.close()
     plan = into.path / PLAN
-    spec = msgspec.structs.replace(part.spec, plan=str(plan))
-    results = pipeline.run(spec, into, plan=part.plan, say=say)
-    write_json(plan, {"format": FORMAT, "plan": part.faults, "operations": part.operations})
+    spec = msgspec.structs.replace(candidate.spec, plan=str(plan))
+    results = pipeline.run(spec, into, plan=candidate.plan, say=say)
+    write_json(
+        plan, {"format": FORMAT, "plan": candidate.faults, "operations": candidate.operations}
+    )
     final = judged.recorded.final_index
-    drawn = [p for p in judged.recorded.pairs if final is None or p.invoke.index < final]
-    return Shrunk(
-        claim=wanted.claim, id=wanted.id, kind=wanted.kind, before=_small(whole, len(drawn)),
-        after=_small(part, len(part.operations or ())), trials=trials.count, results=results,
+    generated = [p for p in judged.recorded.pairs if final is None or p.invoke.index < final]
+    return ShrinkResult(
+        claim=wanted.claim, id=wanted.id, kind=wanted.kind, before=_size(original, len(generated)),
+        after=_size(candidate, len(candidate.operations or ())), trials=trials.count,
+        results=results,
     )  # fmt: skip
 
 
 def _spec(record: RunRecord) -> Spec:
-    """Return the spec of a run without its faults, which are given apart. With `all` the seed draws
-    the world, as before."""
+    """Return a run's spec without its faults, which a candidate lists separately. The nemesis `all`
+    stays, so that the seed generates the same simulator configuration."""
     nemesis = ALL if record.spec.nemesis == ALL else NONE
     return msgspec.structs.replace(record.spec, nemesis=nemesis, plan=None)
 
 
-def _small(part: Part, operations: int) -> Small:
-    spec = part.spec
-    return Small(
-        part.faults, spec.concurrency, spec.time_limit_s, operations, spec.node_count, spec.options
+def _size(candidate: Candidate, operations: int) -> Size:
+    spec = candidate.spec
+    return Size(
+        candidate.faults,
+        spec.concurrency,
+        spec.time_limit_s,
+        operations,
+        spec.node_count,
+        spec.options,
     )

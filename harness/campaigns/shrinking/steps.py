@@ -1,7 +1,6 @@
-"""Steps of `shrink`: each leaves out a kind of thing while the violation stays.
+"""The steps of a minimization. Each removes one kind of element while the violation remains.
 
-What makes all later trials cheaper comes first: most operations and the time in which nothing
-happens.
+The steps that make all later trials cheaper come first: they remove most operations and idle time.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness.campaigns.shrinking.trials import Part, Ranked, Trials
+from harness.campaigns.shrinking.trials import Candidate, Ranking, Trials
 from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec
@@ -24,271 +23,279 @@ from harness.topology import Shard
 
 T = TypeVar("T")
 
-AFTER_S = 0.5  # from the last event of the plan to the end of the shortest run
-GROWTH = 4  # the search goes on with so many times as many operations
-A_SECOND = 100  # of virtual time takes as long as so many operations
-GAPS_S = (0.01, 0.05, 0.2)  # between two events, where nothing needs more time
-WORTH_S, WORTH = 0.1, 0.25  # a trial saves at least so much of a time, and this part of it
-FEW = (4, 8)  # clients that are tried for all operations
-NUMBERINGS = 12  # how many ways to number the clients are tried
-SHARDS = "shards"  # the option of targets that may have several
-# What a plan with operations leaves without an effect.
-UNUSED = ("rate", "interval_s", "rest_s")
-# What may matter, and has a default.
-FIELDS = (
+TAIL_S = 0.5  # from the last event of the plan to the end of the run
+GROWTH = 4  # the factor by which the number of operations grows between trials
+OPERATIONS_PER_SECOND = 100  # a second of virtual time costs as much CPU as this many operations
+GAPS_S = (0.01, 0.05, 0.2)  # the gaps between two events to try, shortest first
+MIN_SAVING_S, MIN_SAVING_RATIO = 0.1, 0.25  # a shorter gap is tried only if it saves this much
+FOLDED_CLIENTS = (4, 8)  # the numbers of clients to try for executing all operations
+MAX_NUMBERINGS = 12  # ways to number the clients
+SHARDS = "shards"  # the option of sharded targets
+# Spec fields that have no effect when the plan lists the operations.
+GENERATOR_FIELDS = ("rate", "interval_s", "rest_s")
+# Spec fields that may matter to the violation, but have a default.
+OPTIONAL_FIELDS = (
     "timeout_s", "clients", "value_size", "keys", "write_concern", "max_loss_s",
     "max_unavailable_s", "max_recovery_s", "max_p99_s", "require_ok", "require_faults",
     "beyond_tolerance", "world", "storm",
 )  # fmt: skip
 
 
-def smallest(trials: Trials, part: Part, shards: Sequence[Shard]) -> Part:
-    """Return the smallest part that was found to fail; the given one does. `shards`: of the run."""
-    if part.operations is None:
-        return _of_drawn_operations(trials, part)
-    part = _folded(trials, part)
-    part = _with_needed_faults(trials, part)
-    part = _of_one_shard(trials, part, shards)
-    part = _with_fewer_nodes(trials, part)
-    part = _with_fewer_operations(trials, part)
-    part = _renumbered(trials, part)
-    part = _sooner(trials, part)
-    part = _with_needed_operations(trials, part)
-    part = _with_fewer_clients(trials, part)
-    part = _with_defaults(trials, part)
-    part = _sooner(trials, part)
-    return _with_needed_operations(trials, part)
+def minimize(trials: Trials, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
+    """Return the smallest failing candidate that can be derived from a failing one. `shards` are
+    those of the original run."""
+    if candidate.operations is None:
+        return _minimize_generated(trials, candidate)
+    candidate = _folded(trials, candidate)
+    candidate = _with_needed_faults(trials, candidate)
+    candidate = _with_one_shard(trials, candidate, shards)
+    candidate = _with_fewer_nodes(trials, candidate)
+    candidate = _with_fewer_operations(trials, candidate)
+    candidate = _renumbered(trials, candidate)
+    candidate = _compressed(trials, candidate)
+    candidate = _with_needed_operations(trials, candidate)
+    candidate = _with_fewer_clients(trials, candidate)
+    candidate = _with_defaults(trials, candidate)
+    candidate = _compressed(trials, candidate)
+    return _with_needed_operations(trials, candidate)
 
 
-def _of_drawn_operations(trials: Trials, part: Part) -> Part:
-    """Return the smallest part of a run whose operations can't be repeated one by one."""
-    part = _with_needed_faults(trials, part)
-    part = _sooner(trials, part)
-    ended = _ended(part)
-    part = ended if trials.fails(ended) else part
-    low, high = _least_clients(part.spec), part.spec.concurrency
+def _minimize_generated(trials: Trials, candidate: Candidate) -> Candidate:
+    """Minimize a run whose operations cannot be replayed individually."""
+    candidate = _with_needed_faults(trials, candidate)
+    candidate = _compressed(trials, candidate)
+    ended = _truncated(candidate)
+    candidate = ended if trials.fails(ended) else candidate
+    low, high = _min_clients(candidate.spec), candidate.spec.concurrency
     while low < high:
         middle = (low + high) // 2
-        tried = replace(part, spec=replace(part.spec, concurrency=middle))
-        if trials.fails(tried):
-            part, high = tried, middle
+        attempt = replace(candidate, spec=replace(candidate.spec, concurrency=middle))
+        if trials.fails(attempt):
+            candidate, high = attempt, middle
         else:
             low = middle + 1
-    return _with_defaults(trials, part)
+    return _with_defaults(trials, candidate)
 
 
-def without(things: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
-    """Return things of which none can be left out, while `fails`. The given ones fail. Many are
-    left out at once first, as in ddmin (Zeller & Hildebrandt 2002), and the first ones first."""
-    if not things or fails([]):
+def ddmin(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
+    """Return a subsequence that `fails` and from which no single item can be removed. `items` must
+    fail. Large chunks are removed first (Zeller & Hildebrandt 2002), from the front."""
+    if not items or fails([]):
         return []
-    size = math.ceil(len(things) / 2)
+    size = math.ceil(len(items) / 2)
     while True:
-        start, gone = 0, False
-        while start < len(things):
-            left = [*things[:start], *things[start + size :]]
+        start, removed = 0, False
+        while start < len(items):
+            left = [*items[:start], *items[start + size :]]
             if left and fails(left):
-                things, gone = left, True
+                items, removed = left, True
             else:
                 start += size
-        if size == 1 and not gone:
-            return things
+        if size == 1 and not removed:
+            return items
         size = max(1, size // 2)
 
 
 # --- operations and faults
 
 
-def first_operations(trials: Trials, part: Part, found: Ranked) -> Part | None:
-    """Return a part with few of the most relevant operations that fails; None if all of them do not
-    suffice. What takes the least time is tried first."""
-    ends = [found.end_s] if found.end_s is not None else _quiet(part)
-    size, sizes = found.least, list[int]()
-    growth = GROWTH if found.end_s is not None else GROWTH**2
-    while not sizes or sizes[-1] < len(found.operations):
+def initial_operations(trials: Trials, candidate: Candidate, ranking: Ranking) -> Candidate | None:
+    """Return a failing candidate with few of the most relevant operations, or None if even all of
+    them pass. The cheapest candidates are tried first."""
+    ends = [ranking.end_s] if ranking.end_s is not None else _end_times(candidate)
+    size, sizes = ranking.min_count, list[int]()
+    growth = GROWTH if ranking.end_s is not None else GROWTH**2
+    while not sizes or sizes[-1] < len(ranking.operations):
         sizes.append(size)
         size *= growth
-    tries = sorted(itertools.product(ends, sizes), key=lambda its: its[0] * A_SECOND + its[1])
+    tries = sorted(
+        itertools.product(ends, sizes), key=lambda each: each[0] * OPERATIONS_PER_SECOND + each[1]
+    )
     for end, size in tries:
-        faults = tuple(fault for fault in part.faults if fault.at_s <= end)
-        some = [each for each in found.operations if each.at_s <= end][:size]
-        tried = _of_operations(replace(part, faults=faults), some)
-        if trials.fails(tried):
-            return tried
+        faults = tuple(fault for fault in candidate.faults if fault.at_s <= end)
+        prefix = [each for each in ranking.operations if each.at_s <= end][:size]
+        attempt = _with_operations(replace(candidate, faults=faults), prefix)
+        if trials.fails(attempt):
+            return attempt
     return None
 
 
-def _quiet(part: Part) -> list[float]:
-    """Return when all is over, and when the first faults are, if that is much earlier."""
-    end, healed = part.spec.time_limit_s, 0.0
-    for fault in part.faults:
+def _end_times(candidate: Candidate) -> list[float]:
+    """Return the end of the run, preceded by the end of the first faults if that is much
+    earlier."""
+    end, healed = candidate.spec.time_limit_s, 0.0
+    for fault in candidate.faults:
         if 0 < healed <= fault.at_s:
             break
         healed = max(healed, fault.until_s)
     return [healed, end] if 0 < healed < end / 2 else [end]
 
 
-def _with_fewer_operations(trials: Trials, part: Part) -> Part:
-    """Use what a trial tells: its violation may need less than the one before. Then leave out the
-    least relevant half of the operations, or a quarter."""
-    found = trials.ranked(part)
-    while part.operations and found is not None and found.end_s is not None:
-        count = len(part.operations)
-        smaller = first_operations(trials, part, found)
+def _with_fewer_operations(trials: Trials, candidate: Candidate) -> Candidate:
+    """Rank again after each success, since a candidate's violation may need fewer operations than
+    the previous one. Then remove the least relevant half or quarter."""
+    ranking = trials.rank(candidate)
+    while candidate.operations and ranking is not None and ranking.end_s is not None:
+        count = len(candidate.operations)
+        smaller = initial_operations(trials, candidate, ranking)
         if smaller is None or len(smaller.operations or ()) >= count:
             break
-        part, found = smaller, trials.ranked(smaller)
+        candidate, ranking = smaller, trials.rank(smaller)
     for share in (2, 4, 4):
-        if part.operations and found is not None:
-            kept = found.operations[: -max(1, len(part.operations) // share)]
-            smaller = _of_operations(part, kept)
+        if candidate.operations and ranking is not None:
+            kept = ranking.operations[: -max(1, len(candidate.operations) // share)]
+            smaller = _with_operations(candidate, kept)
             if trials.fails(smaller):
-                part, found = smaller, trials.ranked(smaller)
-    return part
+                candidate, ranking = smaller, trials.rank(smaller)
+    return candidate
 
 
-def _of_operations(part: Part, operations: Sequence[PlannedOperation]) -> Part:
-    ordered = sorted(operations, key=lambda its: its.at_s)
-    return _ended(replace(part, operations=tuple(ordered)))
+def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation]) -> Candidate:
+    ordered = sorted(operations, key=lambda each: each.at_s)
+    return _truncated(replace(candidate, operations=tuple(ordered)))
 
 
-def _with_needed_faults(trials: Trials, part: Part) -> Part:
-    def less(faults: Sequence[PlannedFault]) -> Part:
-        made = replace(part, faults=tuple(faults))
-        return made if part.operations is None else _ended(made)
+def _with_needed_faults(trials: Trials, candidate: Candidate) -> Candidate:
+    def keeping(faults: Sequence[PlannedFault]) -> Candidate:
+        changed = replace(candidate, faults=tuple(faults))
+        return changed if candidate.operations is None else _truncated(changed)
 
-    return less(without(part.faults, lambda left: trials.fails(less(left))))
+    return keeping(ddmin(candidate.faults, lambda left: trials.fails(keeping(left))))
 
 
-def _with_needed_operations(trials: Trials, part: Part) -> Part:
-    found = trials.ranked(part)
-    if found is None:
-        return part
+def _with_needed_operations(trials: Trials, candidate: Candidate) -> Candidate:
+    ranking = trials.rank(candidate)
+    if ranking is None:
+        return candidate
 
-    def less(operations: Sequence[PlannedOperation]) -> Part:
-        return _of_operations(part, operations)
+    def keeping(operations: Sequence[PlannedOperation]) -> Candidate:
+        return _with_operations(candidate, operations)
 
-    least_relevant_first = found.operations[::-1]
-    if not trials.fails(less(least_relevant_first)):
-        least_relevant_first = part.operations or ()
-    return less(without(least_relevant_first, lambda left: trials.fails(less(left))))
+    least_relevant_first = ranking.operations[::-1]
+    if not trials.fails(keeping(least_relevant_first)):
+        least_relevant_first = candidate.operations or ()
+    return keeping(ddmin(least_relevant_first, lambda left: trials.fails(keeping(left))))
 
 
 # --- time
 
 
-def _ended(part: Part) -> Part:
-    """Return a part that ends soon after the last event of its plan."""
-    limit = min(part.spec.time_limit_s, math.ceil(10 * (_end(part) + AFTER_S)) / 10)
-    return replace(part, spec=replace(part.spec, time_limit_s=limit))
+def _truncated(candidate: Candidate) -> Candidate:
+    """Return a candidate that ends soon after the last event of its plan."""
+    limit = min(candidate.spec.time_limit_s, math.ceil(10 * (_end(candidate) + TAIL_S)) / 10)
+    return replace(candidate, spec=replace(candidate.spec, time_limit_s=limit))
 
 
-def _sooner(trials: Trials, part: Part) -> Part:
-    """Shorten the times between the beginnings and ends of faults, the longest first."""
-    for number in sorted(range(len(_times(part))), key=lambda n: -_times(part)[n][1]):
-        begin, length = _times(part)[number]
+def _compressed(trials: Trials, candidate: Candidate) -> Candidate:
+    """Shorten the gaps between the starts and ends of faults, the longest first."""
+    for number in sorted(range(len(_gaps(candidate))), key=lambda n: -_gaps(candidate)[n][1]):
+        begin, length = _gaps(candidate)[number]
         for gap in GAPS_S:
-            tried = _squeezed(part, begin, begin + length, gap)
-            saved = _end(part) - _end(tried)
-            if saved > max(WORTH_S, WORTH * length) and trials.fails(tried):
-                part = tried
+            attempt = _squeezed(candidate, begin, begin + length, gap)
+            saved = _end(candidate) - _end(attempt)
+            if saved > max(MIN_SAVING_S, MIN_SAVING_RATIO * length) and trials.fails(attempt):
+                candidate = attempt
                 break
-    return part
+    return candidate
 
 
-def _times(part: Part) -> list[tuple[float, float]]:
-    """Return (begin, length) of the times between which faults begin or end."""
-    marks = {0.0, _end(part), *_events(replace(part, operations=None))}
+def _gaps(candidate: Candidate) -> list[tuple[float, float]]:
+    """Return the start and the length of each gap between the starts and ends of faults."""
+    marks = {0.0, _end(candidate), *_events(replace(candidate, operations=None))}
     return [(a, b - a) for a, b in itertools.pairwise(sorted(marks))]
 
 
-def _squeezed(part: Part, begin: float, end: float, gap: float) -> Part:
-    """Return a part in which nothing lets the next thing wait for longer than `gap` between two
-    times. What comes later comes sooner."""
+def _squeezed(candidate: Candidate, begin: float, end: float, gap: float) -> Candidate:
+    """Return a candidate in which consecutive events between `begin` and `end` are at most `gap`
+    apart. Later events move forward accordingly."""
     now, moved = 0.0, {0.0: 0.0}
-    for before, time in itertools.pairwise(sorted({0.0, *_events(part)})):
-        waits = time - before
-        now += min(waits, gap) if begin <= before and time <= end else waits
+    for before, time in itertools.pairwise(sorted({0.0, *_events(candidate)})):
+        wait = time - before
+        now += min(wait, gap) if begin <= before and time <= end else wait
         moved[time] = round(now, 6)
-    faults = [replace(f, at_s=moved[f.at_s], until_s=moved[f.until_s]) for f in part.faults]
-    made = replace(part, faults=tuple(faults))
-    if part.operations is not None:
-        return _of_operations(made, [replace(o, at_s=moved[o.at_s]) for o in part.operations])
-    limit = part.spec.time_limit_s - _end(part) + _end(made)
-    return replace(made, spec=replace(part.spec, time_limit_s=round(limit, 3)))
+    faults = [replace(f, at_s=moved[f.at_s], until_s=moved[f.until_s]) for f in candidate.faults]
+    changed = replace(candidate, faults=tuple(faults))
+    if candidate.operations is not None:
+        return _with_operations(
+            changed, [replace(o, at_s=moved[o.at_s]) for o in candidate.operations]
+        )
+    limit = candidate.spec.time_limit_s - _end(candidate) + _end(changed)
+    return replace(changed, spec=replace(candidate.spec, time_limit_s=round(limit, 3)))
 
 
-def _events(part: Part) -> list[float]:
-    """Return the times of all that the plan does."""
-    faults = [time for fault in part.faults for time in (fault.at_s, fault.until_s)]
-    return faults + [each.at_s for each in part.operations or ()]
+def _events(candidate: Candidate) -> list[float]:
+    """Return the times of all events in the plan."""
+    faults = [time for fault in candidate.faults for time in (fault.at_s, fault.until_s)]
+    return faults + [each.at_s for each in candidate.operations or ()]
 
 
-def _end(part: Part) -> float:
-    return max(_events(part), default=0.0)
+def _end(candidate: Candidate) -> float:
+    return max(_events(candidate), default=0.0)
 
 
 # --- clients
 
 
-def _with_fewer_clients(trials: Trials, part: Part) -> Part:
-    part = _renumbered(trials, part)
-    for one, other in itertools.permutations(reversed(_clients(part)), 2):
-        if one in _clients(part) and other in _clients(part):
-            tried = _as(part, {one: other})
-            part = tried if trials.fails(tried) else part
-    return _renumbered(trials, part)
+def _with_fewer_clients(trials: Trials, candidate: Candidate) -> Candidate:
+    candidate = _renumbered(trials, candidate)
+    for one, other in itertools.permutations(reversed(_clients(candidate)), 2):
+        if one in _clients(candidate) and other in _clients(candidate):
+            attempt = _with_client_numbers(candidate, {one: other})
+            candidate = attempt if trials.fails(attempt) else candidate
+    return _renumbered(trials, candidate)
 
 
-def _folded(trials: Trials, part: Part) -> Part:
-    """Have a few clients do what many did, if they can: each makes a trial take longer."""
-    for count in FEW:
-        if _least_clients(part.spec) <= count < part.spec.concurrency:
-            tried = _as(part, {client: client % count for client in _clients(part)})
-            tried = replace(tried, spec=replace(tried.spec, concurrency=count))
-            if trials.fails(tried):
-                return tried
-    return part
+def _folded(trials: Trials, candidate: Candidate) -> Candidate:
+    """Move all operations to a few clients if possible, since every client slows a trial down."""
+    for count in FOLDED_CLIENTS:
+        if _min_clients(candidate.spec) <= count < candidate.spec.concurrency:
+            attempt = _with_client_numbers(
+                candidate, {client: client % count for client in _clients(candidate)}
+            )
+            attempt = replace(attempt, spec=replace(attempt.spec, concurrency=count))
+            if trials.fails(attempt):
+                return attempt
+    return candidate
 
 
-def _renumbered(trials: Trials, part: Part) -> Part:
-    """Give the clients the lowest numbers. A number decides on the host of a client, on its
-    time-out, and on whether it stays with a primary that is cut off, so several ways are tried."""
-    clients = _clients(part)
-    ways = _numberings(len(clients), part.spec.concurrency)
-    for numbers in itertools.islice(ways, NUMBERINGS):
-        tried = _as(part, dict(zip(clients, numbers, strict=True)))
-        count = max(_least_clients(part.spec), max(numbers, default=0) + 1)
-        tried = replace(tried, spec=replace(tried.spec, concurrency=count))
-        if tried == part or trials.fails(tried):
-            return tried
-    return part
+def _renumbered(trials: Trials, candidate: Candidate) -> Candidate:
+    """Give the clients the lowest numbers. The number determines a client's host, its timeout, and
+    whether it stays with a partitioned primary, so several numberings are tried."""
+    clients = _clients(candidate)
+    ways = _numberings(len(clients), candidate.spec.concurrency)
+    for numbers in itertools.islice(ways, MAX_NUMBERINGS):
+        attempt = _with_client_numbers(candidate, dict(zip(clients, numbers, strict=True)))
+        count = max(_min_clients(candidate.spec), max(numbers, default=0) + 1)
+        attempt = replace(attempt, spec=replace(attempt.spec, concurrency=count))
+        if attempt == candidate or trials.fails(attempt):
+            return attempt
+    return candidate
 
 
-def _numberings(clients: int, most: int) -> Iterator[Sequence[int]]:
-    """Yield the ways to give clients numbers below `most`, those with low numbers first."""
-    for highest in range(max(0, clients - 1), most):
+def _numberings(clients: int, limit: int) -> Iterator[Sequence[int]]:
+    """Yield the ways to give the clients numbers below `limit`, lowest numbers first."""
+    for highest in range(max(0, clients - 1), limit):
         for numbers in itertools.permutations(range(highest + 1), clients):
             if highest in numbers or not clients:
                 yield numbers
 
 
-def _least_clients(spec: Spec) -> int:
-    """Return how many clients a run must have: with `stubborn` some stay, others do not."""
+def _min_clients(spec: Spec) -> int:
+    """Return the minimum number of clients. `stubborn` needs both sticky and other clients."""
     return 3 if spec.clients == "stubborn" else 1
 
 
-def _clients(part: Part) -> list[int]:
-    return sorted({each.client for each in part.operations or ()})
+def _clients(candidate: Candidate) -> list[int]:
+    return sorted({each.client for each in candidate.operations or ()})
 
 
-def _as(part: Part, numbers: Mapping[int, int]) -> Part:
-    """Return a part in which clients have other numbers."""
+def _with_client_numbers(candidate: Candidate, numbers: Mapping[int, int]) -> Candidate:
+    """Return a candidate with renumbered clients."""
     return replace(
-        part,
+        candidate,
         operations=tuple(
             replace(each, client=numbers.get(each.client, each.client))
-            for each in part.operations or ()
+            for each in candidate.operations or ()
         ),
     )
 
@@ -296,81 +303,87 @@ def _as(part: Part, numbers: Mapping[int, int]) -> Part:
 # --- nodes
 
 
-def _of_one_shard(trials: Trials, part: Part, shards: Sequence[Shard]) -> Part:
-    """Leave out all shards but one, whose nodes get the first names."""
-    if SHARDS not in part.spec.options:
-        return part
-    options = {name: text for name, text in part.spec.options.items() if name != SHARDS}
+def _with_one_shard(trials: Trials, candidate: Candidate, shards: Sequence[Shard]) -> Candidate:
+    """Remove all shards but one, whose nodes get the first names."""
+    if SHARDS not in candidate.spec.options:
+        return candidate
+    options = {name: text for name, text in candidate.spec.options.items() if name != SHARDS}
     for shard in shards:
         first = node_names(len(shard.nodes))
         names = {**dict(zip(shard.nodes, first, strict=True)), shard.name: shards[0].name}
-        tried = _of_nodes(part, len(first), names, options=options)
-        if trials.fails(tried):
-            return tried
-    two = replace(part.spec, options={**options, SHARDS: "2"}, nodes=part.spec.node_count * 2 // 3)
-    tried = replace(part, spec=two)
-    return tried if len(shards) > 2 and trials.fails(tried) else part
+        attempt = _with_nodes(candidate, len(first), names, options=options)
+        if trials.fails(attempt):
+            return attempt
+    two = replace(
+        candidate.spec, options={**options, SHARDS: "2"}, nodes=candidate.spec.node_count * 2 // 3
+    )
+    attempt = replace(candidate, spec=two)
+    return attempt if len(shards) > 2 and trials.fails(attempt) else candidate
 
 
-def _with_fewer_nodes(trials: Trials, part: Part) -> Part:
-    names = node_names(part.spec.node_count)
-    named = [name for name in names if re.search(rf"\b{name}\b", _text(part.faults))]
+def _with_fewer_nodes(trials: Trials, candidate: Candidate) -> Candidate:
+    names = node_names(candidate.spec.node_count)
+    named = [name for name in names if re.search(rf"\b{name}\b", _as_json(candidate.faults))]
     first = dict(zip(named, names, strict=False))
     for count in range(1, len(names)):
         for renamed in ({}, first) if tuple(named) != tuple(names[: len(named)]) else ({},):
-            tried = _of_nodes(part, count, renamed)
-            if trials.fails(tried):
-                return tried
-    return part
+            attempt = _with_nodes(candidate, count, renamed)
+            if trials.fails(attempt):
+                return attempt
+    return candidate
 
 
-def _of_nodes(part: Part, count: int, names: Mapping[str, str], **changes: Any) -> Part:
-    """Return a part with so many nodes. `names`: new ones of nodes and shards."""
-    spec, faults, operations = part.spec, part.faults, part.operations
+def _with_nodes(
+    candidate: Candidate, count: int, names: Mapping[str, str], **changes: Any
+) -> Candidate:
+    """Return a candidate with `count` nodes. `names` maps old names of nodes and shards to new
+    ones."""
+    spec, faults, operations = candidate.spec, candidate.faults, candidate.operations
     if names:
         word = re.compile(rf"\b({'|'.join(names)})\b")
-        renamed = word.sub(lambda found: names[found[1]], _text(faults))
+        renamed = word.sub(lambda match: names[match[1]], _as_json(faults))
         faults = msgspec.json.decode(renamed, type=tuple[PlannedFault, ...])
         if operations is not None:
             operations = tuple(
                 replace(each, node=names.get(each.node or "", each.node)) for each in operations
             )
     world = None if spec.world is None else replace(spec.world, drawn=())
-    return Part(replace(spec, nodes=count, world=world, **changes), faults, operations)
+    return Candidate(replace(spec, nodes=count, world=world, **changes), faults, operations)
 
 
-def _text(faults: Sequence[PlannedFault]) -> str:
+def _as_json(faults: Sequence[PlannedFault]) -> str:
     return json.dumps(msgspec.to_builtins(faults))
 
 
 # --- settings
 
 
-def _with_defaults(trials: Trials, part: Part) -> Part:
-    """Give the settings their defaults where they do not matter."""
-    if part.operations is not None:
-        part = replace(part, spec=_default(part.spec, UNUSED))
-    given = list(_given(part.spec))
+def _with_defaults(trials: Trials, candidate: Candidate) -> Candidate:
+    """Reset the settings that do not matter to their defaults."""
+    if candidate.operations is not None:
+        candidate = replace(candidate, spec=_default(candidate.spec, GENERATOR_FIELDS))
+    given = list(_non_default(candidate.spec))
 
-    def less(left: Sequence[str]) -> Part:
-        gone = [name for name in given if name not in left]
-        options = {n: text for n, text in part.spec.options.items() if f"--{n}" not in gone}
-        return replace(part, spec=_default(replace(part.spec, options=options), gone))
+    def keeping(left: Sequence[str]) -> Candidate:
+        removed = [name for name in given if name not in left]
+        options = {n: text for n, text in candidate.spec.options.items() if f"--{n}" not in removed}
+        return replace(candidate, spec=_default(replace(candidate.spec, options=options), removed))
 
-    return less(without(given, lambda left: trials.fails(less(left))))
+    return keeping(ddmin(given, lambda left: trials.fails(keeping(left))))
 
 
-def _given(spec: Spec) -> Iterator[str]:
-    """Yield the fields that have no default value, and the options of the target after `--`."""
-    usual = Spec()
-    yield from (name for name in FIELDS if getattr(spec, name) != getattr(usual, name))
+def _non_default(spec: Spec) -> Iterator[str]:
+    """Yield the fields that differ from their defaults, and the target's options prefixed with
+    `--`."""
+    defaults = Spec()
+    yield from (name for name in OPTIONAL_FIELDS if getattr(spec, name) != getattr(defaults, name))
     yield from (f"--{name}" for name in spec.options)
 
 
 def _default(spec: Spec, names: Sequence[str]) -> Spec:
-    """Return a spec in which some fields have their defaults. The world is drawn for `all`."""
-    usual = Spec()
-    changes = {name: getattr(usual, name) for name in names if not name.startswith("--")}
+    """Reset fields of a spec. Without a `world`, the nemesis `all` would generate a new one."""
+    defaults = Spec()
+    changes = {name: getattr(defaults, name) for name in names if not name.startswith("--")}
     if "world" in changes:
         changes["nemesis"] = NONE
     return replace(spec, **changes)

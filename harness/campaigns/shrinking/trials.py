@@ -1,4 +1,4 @@
-"""Trials of `shrink`: is the violation still there in a part of a run?"""
+"""Runs the candidates of a minimization, to see whether they still have the violation."""
 
 from __future__ import annotations
 
@@ -23,13 +23,17 @@ from harness.results import Run
 from harness.running.progress import Notify
 from harness.spec import Spec
 
-CPU_S = 50.0  # after which nothing more is tried
-LEAST, LEAST_UNTOLD = 4, 64  # operations to begin with, the second if no key is known to matter
+CPU_BUDGET_S = 50.0  # for all trials of one minimization
+# The number of operations in the first trial; more if the violation names no key.
+MIN_OPERATIONS, MIN_OPERATIONS_WITHOUT_KEY = 4, 64
 
 
-class Part(msgspec.Struct, frozen=True):
-    """A part of a run: what it does. `operations`: of the clients until the time limit; None: those
-    that the workload draws."""
+class Candidate(msgspec.Struct, frozen=True):
+    """A reduced version of a run.
+
+    Attributes:
+        operations: The client operations until the time limit; None if the workload generates them.
+    """
 
     spec: Spec
     faults: tuple[PlannedFault, ...]
@@ -40,18 +44,22 @@ class Part(msgspec.Struct, frozen=True):
         return Plan(faults=self.faults, operations=self.operations)
 
 
-class Ranked(msgspec.Struct, frozen=True):
-    """The operations of a run in which the violation was, the most relevant first. `least`: how
-    many of them may suffice. `end_s`: when it was complete; None: the end of the run shows it."""
+class Ranking(msgspec.Struct, frozen=True):
+    """The operations of a failing run, ordered by their relevance to the violation.
+
+    Attributes:
+        min_count: The smallest number of operations that may reproduce the violation.
+        end_s: When the violation was complete; None if it appears only at the end of the run.
+    """
 
     operations: Sequence[PlannedOperation]
-    least: int
+    min_count: int
     end_s: float | None
 
 
-def proving(judged: Judged) -> list[Violation]:
-    """Return the violations of a run, the worst first, without those of claims that the target
-    breaks by design under its faults and with its settings."""
+def unexpected_violations(judged: Judged) -> list[Violation]:
+    """Return a run's violations, the most severe first, except those of checks that the target
+    fails by design under the run's faults and options."""
     spec, faults = judged.record.spec, judged.record.faults
     hunting = hunting_of(spec.target)
     found = violations(judged.results, judged.recorded)
@@ -59,8 +67,8 @@ def proving(judged: Judged) -> list[Violation]:
 
 
 class Trials:
-    """Runs parts of a run, and looks for a violation of a claim, of the same type. Each part is run
-    once. `by_design`: the violation may be one that the target has by design."""
+    """Runs each candidate at most once, and looks for a violation with the check, id and cause of
+    `wanted`. With `by_design`, violations that the target has by design count, too."""
 
     def __init__(self, wanted: Violation, say: Notify, *, by_design: bool = False) -> None:
         self.count = 0
@@ -68,99 +76,107 @@ class Trials:
         self._by_design = by_design
         self._say = say
         self._folder = Path(tempfile.mkdtemp(prefix="harness-shrink-"))
-        self._until = time.process_time() + CPU_S
-        self._known: dict[bytes, Ranked | None] = {}
+        self._deadline = time.process_time() + CPU_BUDGET_S
+        self._cache: dict[bytes, Ranking | None] = {}
 
     def close(self) -> None:
         shutil.rmtree(self._folder, ignore_errors=True)
 
-    def fails(self, part: Part) -> bool:
-        """Return whether the violation is in a part; False when the time is up."""
-        return self.ranked(part) is not None
+    def fails(self, candidate: Candidate) -> bool:
+        """Return whether a candidate has the violation; False once the budget is spent."""
+        return self.rank(candidate) is not None
 
-    def ranked(self, part: Part) -> Ranked | None:
-        """Return the operations of a part that fails, None if it does not, or the time is up."""
-        name = msgspec.msgpack.encode(part)
-        if name not in self._known:
-            if time.process_time() > self._until:
+    def rank(self, candidate: Candidate) -> Ranking | None:
+        """Rank the operations of a failing candidate. Return None if it passes, or once the budget
+        is spent."""
+        name = msgspec.msgpack.encode(candidate)
+        if name not in self._cache:
+            if time.process_time() > self._deadline:
                 return None
-            self._known[name] = self._run(part)
-        return self._known[name]
+            self._cache[name] = self._run(candidate)
+        return self._cache[name]
 
-    def _run(self, part: Part) -> Ranked | None:
+    def _run(self, candidate: Candidate) -> Ranking | None:
         self.count += 1
         operations = "all operations"
-        if part.operations is not None:
-            operations = counted(len(part.operations), "operation")
+        if candidate.operations is not None:
+            operations = counted(len(candidate.operations), "operation")
         self._say(
-            f"minimizing, attempt {self.count}: {counted(len(part.faults), 'fault')}, "
-            f"{counted(part.spec.concurrency, 'client')}, {operations}"
+            f"minimizing, attempt {self.count}: {counted(len(candidate.faults), 'fault')}, "
+            f"{counted(candidate.spec.concurrency, 'client')}, {operations}"
         )
         folder = Run(self._folder / str(self.count))
         try:
-            pipeline.execute(part.spec, folder, plan=part.plan)
+            pipeline.execute(candidate.spec, folder, plan=candidate.plan)
             judged = pipeline.judge(folder)
-        except HarnessError:  # as when it does not settle, or a fault needs a node that is gone
+        except HarnessError:  # for example, a fault needs a node that was removed
             return None
         finally:
             shutil.rmtree(folder.path, ignore_errors=True)
-        found = violations(judged.results, judged.recorded) if self._by_design else proving(judged)
+        found = (
+            violations(judged.results, judged.recorded)
+            if self._by_design
+            else unexpected_violations(judged)
+        )
         for each in found:
             if (each.claim, each.id, each.cause) == self._wanted:
-                return ranked(judged, each)
+                return rank(judged, each)
         return None
 
 
-def ranked(judged: Judged, violation: Violation) -> Ranked:
-    """Return the operations of a run up to a violation: first those that show it; then the others
-    on their keys, the nearest first; then the rest, so that the first ones of them are spread
-    evenly, as with a lower rate."""
+def rank(judged: Judged, violation: Violation) -> Ranking:
+    """Rank the operations up to a violation. The counterexample comes first, then the other
+    operations on its keys by their distance in time. The rest follows in bit-reversed order, so
+    that any prefix is spread evenly over the run, as with a lower rate."""
     recorded, keys_of = judged.recorded, judged.workload.keys_of
     final, clients = recorded.final_index, judged.record.spec.concurrency
-    shows = [recorded.by_index[each.index] for each in violation.operations]
-    keys = {key for pair in shows for key in keys_of(pair.invoke)} or _differing(judged)
-    times = [pair.invoke.time for pair in shows] or [recorded.ended_at]
-    drawn = [p for p in recorded.pairs if final is None or p.invoke.index < final]
+    witness = [recorded.by_index[each.index] for each in violation.operations]
+    keys = {key for pair in witness for key in keys_of(pair.invoke)} or _diverged_keys(judged)
+    times = [pair.invoke.time for pair in witness] or [recorded.ended_at]
+    generated = [p for p in recorded.pairs if final is None or p.invoke.index < final]
     end = None
-    if shows and all(final is None or pair.invoke.index < final for pair in shows):
-        end = max((pair.done or pair.invoke).time for pair in shows)
-        drawn = [pair for pair in drawn if pair.invoke.time <= end]
-    showing = {pair.invoke.index for pair in shows}
+    if witness and all(final is None or pair.invoke.index < final for pair in witness):
+        end = max((pair.done or pair.invoke).time for pair in witness)
+        generated = [pair for pair in generated if pair.invoke.time <= end]
+    in_witness = {pair.invoke.index for pair in witness}
 
-    def place(numbered: tuple[int, Pair]) -> tuple[int, int]:
+    def relevance(numbered: tuple[int, Pair]) -> tuple[int, int]:
         number, pair = numbered
-        if pair.invoke.index in showing:
+        if pair.invoke.index in in_witness:
             return 0, number
         if keys.intersection(keys_of(pair.invoke)):
             return 1, min(abs(pair.invoke.time - time) for time in times)
         return 2, int(f"{number:032b}"[::-1], 2)
 
-    return Ranked(
-        operations=[_planned(pair, clients) for _, pair in sorted(enumerate(drawn), key=place)],
-        least=max(LEAST, len(showing)) if keys else LEAST_UNTOLD,
+    return Ranking(
+        operations=[
+            _planned(pair, clients) for _, pair in sorted(enumerate(generated), key=relevance)
+        ],
+        min_count=max(MIN_OPERATIONS, len(in_witness)) if keys else MIN_OPERATIONS_WITHOUT_KEY,
         end_s=None if end is None else end / 1e9,
     )
 
 
-def _differing(judged: Judged) -> set[str]:
-    """Return keys that nodes had otherwise than their primary, or than the log, in the end."""
+def _diverged_keys(judged: Judged) -> set[str]:
+    """Return the keys on which a node finally differed from its primary or from the log."""
     events = judged.recorded.events
     found = {each.key for event in events.of(Compared) for each in event.what.differences}
     return found | {each.key for event in events.of(Digests) for each in event.what.keys}
 
 
 def _planned(pair: Pair, clients: int) -> PlannedOperation:
-    """Return an operation as that of a plan. A client that crashed got another process."""
-    its = pair.invoke
-    assert isinstance(its.process, int)
+    """Return an operation in the form of a plan. After a crash, a client continues with its process
+    number plus the number of clients."""
+    invoke = pair.invoke
+    assert isinstance(invoke.process, int)
     return PlannedOperation(
-        at_s=its.time / 1e9, client=its.process % clients, f=its.f, value=its.value, node=its.node,
-        how=its.how,
+        at_s=invoke.time / 1e9, client=invoke.process % clients, f=invoke.f, value=invoke.value,
+        node=invoke.node, how=invoke.how,
     )  # fmt: skip
 
 
-def repeatable(run: Run) -> Judged:
-    """Return a run, judged again. Raises `UsageError` if it was not simulated."""
+def check_simulated(run: Run) -> Judged:
+    """Check a stored run again. Raises `UsageError` if it was not simulated."""
     if not run.read_record().environment.simulated:
         raise UsageError(
             f"cannot minimize {run.path}: only simulated runs (--env simulated) can be minimized"
