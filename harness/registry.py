@@ -1,7 +1,8 @@
 """Classes by name: those registered by entry point, and any given as `module:Class`.
 
 Groups are `harness.targets`, `harness.environments`, `harness.faults`, `harness.workloads` and
-`harness.models`. The entry points of `harness.options` name declarations instead, see there.
+`harness.models`, and for protocol plug-ins `harness.bindings` and `harness.workers`.
+The entry points of `harness.options` name declarations instead, see there.
 """
 
 from __future__ import annotations

@@ -13,14 +13,16 @@ import contextlib
 import copy
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from harness.client import Client, ClientOptions, ConnectFailed, WriteConcern, WrongReply
+from harness.db import Database
 from harness.errors import UsageError
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.history.operations import Op, OpType, wrong_reply
+from harness.host import Address
 from harness.inputs import code as users_code
 from harness.points import sometimes
 from harness.topology import Shard, Topology, slot_of
@@ -92,7 +94,7 @@ class Worker:
     A protocol plug-in registers a subclass in the entry point group `harness.workers`.
     """
 
-    def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
+    def __init__(self, database: Database, workload: Workload, options: WorkerOptions) -> None:
         self._database = database
         self._workload = workload
         self._options = options
@@ -294,7 +296,7 @@ def _describe(error: Exception) -> str:
 class _Guarded(Client):
     """Wraps a user's client, so that none of its errors can end or stall the run."""
 
-    def __init__(self, kind: type[Client], address: Any, options: ClientOptions) -> None:
+    def __init__(self, kind: type[Client], address: Address, options: ClientOptions) -> None:
         super().__init__(address, options)
         self._kind = kind
         self._inner = Client(address, options)  # until `open`, where the constructor may fail

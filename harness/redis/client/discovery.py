@@ -1,5 +1,4 @@
-"""How a client learns from the servers where to send its operations, as Sentinel's and Cluster's
-clients do, instead of hearing it from whoever runs the test."""
+"""Topology discovery: a client queries the servers for primaries, as with Sentinel and Cluster."""
 
 from __future__ import annotations
 

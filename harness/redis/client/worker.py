@@ -19,6 +19,7 @@ from harness.redis.client.errors import outcome_of
 from harness.redis.client.pool import ConnectionPool
 from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
 from harness.running.worker import Worker, WorkerOptions, not_sent
+from harness.topology import Shard
 from harness.workloads.base import Workload
 
 
@@ -42,6 +43,7 @@ class RedisClient(Client):
 class RedisWorker(Worker):
     """A worker for a database that has `open_to`, and `guide` if its clients discover primaries."""
 
+    _database: Any  # a `RedisDatabase`, whose module imports this package
     parse_concern = staticmethod(parse_concern)
 
     def __init__(self, database: Any, workload: Workload, options: WorkerOptions) -> None:
@@ -93,7 +95,7 @@ class RedisWorker(Worker):
         elif node is not None and op.node is None:
             self._guide.failed(node)
 
-    def _leaderless_node(self, shard: Any) -> None:
+    def _leaderless_node(self, shard: Shard) -> None:
         return None
 
     def _validated(self, op: Op, done: Op) -> Op:

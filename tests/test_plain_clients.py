@@ -1,0 +1,204 @@
+"""Runs against a database that has only a `Client`, written from docs/workloads.md."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import harness
+from harness import Op
+from harness.running.resolving import resolve, workload_class
+from harness.workloads.register import Register
+
+DATA: dict[Any, Any] = {}  # shared by all clients, so that every operation is atomic
+
+
+class InMemory(harness.Client):
+    async def invoke(self, op: Op) -> Op:
+        key, argument = op.value
+        await asyncio.sleep(0.001)
+        return op.completed("ok", value=[key, getattr(self, op.f)(key, argument)])
+
+
+class Registers(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return DATA.get(key)
+
+    def write(self, key: int, value: int) -> Any:
+        DATA[key] = value
+        return value
+
+    def cas(self, key: int, values: list[int]) -> Any:
+        if DATA.get(key) != values[0]:
+            raise ValueError("mismatch")
+        DATA[key] = values[1]
+        return values
+
+    def is_definite(self, error: Exception) -> bool:
+        return isinstance(error, ValueError)
+
+
+class Lists(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return DATA.get(key, [])
+
+    def append(self, key: int, element: int) -> Any:
+        DATA.setdefault(key, []).append(element)
+        return [element, None]
+
+    def push(self, key: int, element: int) -> Any:
+        return self.append(key, element)[0]
+
+    def pop(self, key: int, _: None) -> Any:
+        return DATA[key].pop(0) if DATA.get(key) else None
+
+
+class Sets(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return sorted(DATA.get(key, ()))
+
+    def add(self, key: int, element: int) -> Any:
+        DATA.setdefault(key, set()).add(element)
+        return [element, True]
+
+    def contains(self, key: int, element: int) -> Any:
+        return [element, element in DATA.get(key, ())]
+
+
+class Counters(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return DATA.get(key, 0)
+
+    def add(self, key: int, amount: int) -> Any:
+        DATA[key] = DATA.get(key, 0) + amount
+        return [amount, DATA[key]]
+
+
+class Banks(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return DATA.setdefault(key, {"0": 10, "1": 10, "2": 10, "transfers": []})
+
+    def transfer(self, key: int, asked: dict[str, int]) -> Any:
+        bank, source, target = self.read(key, None), str(asked["from"]), str(asked["to"])
+        amount = asked["amount"] if bank[source] >= asked["amount"] else 0
+        bank[source], bank[target] = bank[source] - amount, bank[target] + amount
+        bank["transfers"] += [asked["number"]] if amount else []
+        return {**asked, "amount": amount, "balances": [bank[source], bank[target]]}
+
+
+class Locks(InMemory):
+    def read(self, key: int, _: None) -> Any:
+        return DATA.get(key, (None, 0, 0))[2]
+
+    def acquire(self, key: int, asked: list[Any]) -> Any:
+        _, expiry, token = DATA.get(key, (None, 0, 0))
+        now = asyncio.get_running_loop().time()
+        if now < expiry:
+            return asked
+        DATA[key] = asked[0], now + 0.15, token + 1
+        return [asked[0], token + 1]
+
+    def release(self, key: int, owner: int) -> Any:
+        holder, expiry, token = DATA.get(key, (None, 0, 0))
+        held = holder == owner and asyncio.get_running_loop().time() < expiry
+        if held:
+            DATA[key] = None, 0, token
+        return [owner, held]
+
+
+class RegisterTransactions(InMemory):
+    absent: Any = None
+
+    def txn(self, group: int, steps: list[Any]) -> Any:
+        for step in steps:
+            what, k, value = step
+            if what == "r":
+                step[2] = DATA.get((group, k), self.absent)
+            else:
+                DATA[group, k] = value if what == "w" else [*DATA.get((group, k), ()), value]
+        return steps
+
+    read = txn
+
+
+class ListTransactions(RegisterTransactions):
+    absent = ()
+
+
+class Store(harness.Database):
+    name = "store"
+    clients = {
+        "register": Registers, "rw-register": RegisterTransactions, "list-append": ListTransactions,
+        "set": Sets, "counter": Counters, "bank": Banks, "lock": Locks, "queue": Lists,
+        "sessions": Lists, "replica-reads": Lists,
+    }  # fmt: skip
+
+    def process(self, node: str) -> harness.ProcessSpec:
+        async def main(host: Any) -> None:
+            await asyncio.sleep(3600)
+
+        return harness.ProcessSpec(name=node, node=node, main=main)
+
+    async def ready(self, node: str) -> bool:
+        return True
+
+
+class ForgetfulRegisters(Registers):
+    def write(self, key: int, value: int) -> Any:
+        return value
+
+
+class ForgetfulStore(Store):
+    clients = {"register": ForgetfulRegisters}
+
+
+class Subclassed(Register):
+    pass
+
+
+def spec_of(target: str = "Store", **fields: Any) -> harness.Spec:
+    return harness.Spec(
+        target=f"{__name__}:{target}", environment="simulated", time_limit_s=1, rate=300, seed=1,
+        **fields,
+    )  # fmt: skip
+
+
+def verdict_from_files(spec: harness.Spec, folder: Path) -> harness.Results:
+    DATA.clear()
+    run = harness.plan_run(folder, "run")
+    harness.execute(spec, run)
+    return harness.judge_run(run).results
+
+
+@pytest.mark.parametrize("workload", [*Store.clients, f"{__name__}:Subclassed"])
+def test_the_documented_operations_suffice_for_a_valid_run(workload: str, tmp_path: Path) -> None:
+    results = verdict_from_files(spec_of(workload=workload), tmp_path)
+    assert results.valid is True, results.why
+
+
+def test_lost_writes_make_the_run_invalid(tmp_path: Path) -> None:
+    assert verdict_from_files(spec_of("ForgetfulStore"), tmp_path).valid is False
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"workload": "set"}, "no client for workload set: choose --workload from: register"),
+        ({"workload": "commands"}, "no client for workload commands"),
+        ({"write_concern": "wait=1"}, "--write-concern wait=1: .* does not support"),
+        ({"value_size": 10}, "--value-size: .* does not support"),
+        ({"keys": 10}, "--keys: .* does not support"),
+    ],
+)
+def test_what_the_client_cannot_do_is_a_usage_error(fields: dict[str, Any], message: str) -> None:
+    with pytest.raises(harness.UsageError, match=message):
+        resolve(spec_of("ForgetfulStore", **fields))
+
+
+def test_a_subclass_of_a_workload_inherits_its_binding() -> None:
+    bound = workload_class(f"{__name__}:Subclassed", "redis")
+    assert issubclass(bound, Subclassed)
+    assert issubclass(bound, workload_class("register", "redis"))
