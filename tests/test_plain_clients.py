@@ -10,6 +10,7 @@ import pytest
 
 import harness
 from harness import Op
+from harness.generators import Repeat
 from harness.running.resolving import resolve, workload_class
 from harness.workloads.register import Register
 
@@ -155,8 +156,26 @@ class ForgetfulStore(Store):
     clients = {"register": ForgetfulRegisters}
 
 
+class Minimal(harness.Workload):
+    """Has only the required members, and does not call the base constructor."""
+
+    name = "register"
+
+    def __init__(self, options: harness.WorkloadOptions) -> None:
+        pass
+
+    def generator(self) -> harness.Generator:
+        return Repeat(lambda rng: rng.choice([("read", [0, None]), ("write", [0, rng.random()])]))
+
+    def claims(self) -> dict[str, harness.Checker]:
+        return {"linearizable": harness.Linearizable(harness.load("harness.models", "register")())}
+
+
 class Subclassed(Register):
     pass
+
+
+OWN_WORKLOADS = [f"{__name__}:Subclassed", f"{__name__}:Minimal"]
 
 
 def spec_of(target: str = "Store", **fields: Any) -> harness.Spec:
@@ -173,7 +192,7 @@ def verdict_from_files(spec: harness.Spec, folder: Path) -> harness.Results:
     return harness.judge_run(run).results
 
 
-@pytest.mark.parametrize("workload", [*Store.clients, f"{__name__}:Subclassed"])
+@pytest.mark.parametrize("workload", [*Store.clients, *OWN_WORKLOADS])
 def test_the_documented_operations_suffice_for_a_valid_run(workload: str, tmp_path: Path) -> None:
     results = verdict_from_files(spec_of(workload=workload), tmp_path)
     assert results.valid is True, results.why
@@ -187,7 +206,7 @@ def test_lost_writes_make_the_run_invalid(tmp_path: Path) -> None:
     ("fields", "message"),
     [
         ({"workload": "set"}, "no client for workload set: choose --workload from: register"),
-        ({"workload": "commands"}, "no client for workload commands"),
+        ({"workload": "commands"}, "workload commands, which sends its own Redis commands"),
         ({"write_concern": "wait=1"}, "--write-concern wait=1: .* does not support"),
         ({"value_size": 10}, "--value-size: .* does not support"),
         ({"keys": 10}, "--keys: .* does not support"),

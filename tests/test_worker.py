@@ -30,7 +30,7 @@ class RejectedError(Exception):
 
 def worker_of(kind: type[Client], name: str = "register", *, primary: str | None = "n1",
               leaderless: bool = False, number: int = 0) -> Worker:  # fmt: skip
-    options = WorkloadOptions(nodes=NODES, concurrency=3, leaderless=leaderless)
+    options = WorkloadOptions(nodes=NODES, concurrency=3)
     workload = load("harness.workloads", name)(options)
     database = SimpleNamespace(
         clients={name: kind},
@@ -40,7 +40,8 @@ def worker_of(kind: type[Client], name: str = "register", *, primary: str | None
     )
     return Worker(
         database, workload,
-        WorkerOptions(host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number),
+        WorkerOptions(host="c1", timeout_s=1.0, keys_of=workload.keys_of, number=number,
+                      leaderless=leaderless),
     )  # fmt: skip
 
 

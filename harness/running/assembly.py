@@ -48,6 +48,7 @@ class Parts:
     env: Environment
     target: Database
     workload: Workload
+    prefix: str
     protocol: str
     worker: type[Worker]
     system: System[Any, Any]
@@ -119,7 +120,7 @@ def assemble(
     return Parts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=made,
         faults=[asked.faults[kind] for kind in made.kinds], concern=asked.concern,
-        protocol=asked.protocol, worker=asked.worker,
+        prefix=key_prefix(env, folder), protocol=asked.protocol, worker=asked.worker,
     )  # fmt: skip
 
 

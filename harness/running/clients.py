@@ -44,6 +44,8 @@ class Clients:
             host=hosts[worker % len(hosts)],
             timeout_s=self._timeout_s(worker),
             keys_of=self._keys_of,
+            prefix=parts.prefix,
+            leaderless=parts.target.leaderless,
             number=worker,
             sticky=self._has_sticky_workers and worker % 4 > 1,
             concern=parts.concern,

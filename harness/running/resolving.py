@@ -157,7 +157,8 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
     if spec.driver is not None and protocol:
         return protocol
     kind = load(WORKLOADS, spec.workload)
-    if kind.name in clients and not spec.is_recorded:
+    neutral = kind.apply is Workload.apply
+    if neutral and kind.name in clients and not spec.is_recorded:
         unsupported = {"--keys": spec.keys, "--value-size": spec.value_size}
         for flag, value in unsupported.items():
             if value is not None and spec.workload in names(WORKLOADS):
@@ -167,11 +168,11 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
         return protocol
     if spec.is_recorded:
         raise UsageError(f"--application and --driver cannot be used with target {spec.target}")
-    choices = f"choose --workload from: {', '.join(clients)}; or " if clients else ""
-    raise UsageError(
-        f"target {spec.target} has no client for workload {spec.workload}: {choices}add "
-        f"{kind.name!r} to the `clients` of the target's class"
-    )
+    advice = [f"choose --workload from: {', '.join(clients)}"] if clients else []
+    advice += [f"add {kind.name!r} to the `clients` of the target's class"] if neutral else []
+    why = "" if neutral else ", which sends its own Redis commands"
+    problem = f"target {spec.target} has no client for workload {spec.workload}{why}"
+    raise UsageError(f"{problem}: {'; or '.join(advice)}" if advice else problem)
 
 
 def workload_class(name: str, protocol: str) -> Any:

@@ -69,6 +69,8 @@ class WorkerOptions:
         host: The client host, from which the worker connects.
         timeout_s: The timeout for connecting, and separately for invoking.
         keys_of: Returns the keys by which an operation is routed.
+        prefix: The prefix of the run's keys.
+        leaderless: Whether every node accepts every operation.
         number: The index of the worker, which selects its node in a leaderless database.
         sticky: Whether the worker ignores failovers and slot migrations until an operation fails.
             A sticky worker also reads from a stale primary, if one is known.
@@ -79,6 +81,8 @@ class WorkerOptions:
     host: str
     timeout_s: float
     keys_of: Callable[[Op], Sequence[str]]
+    prefix: str = "h:"
+    leaderless: bool = False
     number: int = 0
     sticky: bool = False
     concern: WriteConcern | None = None
@@ -200,7 +204,7 @@ class Worker:
     def _leaderless_node(self, shard: Shard) -> str | None:
         """Return this worker's node if the database has no leaders. The worker keeps it during
         faults, so that both sides of a partition receive operations."""
-        if not self._workload.options.leaderless:
+        if not self._options.leaderless:
             return None
         return shard.nodes[self._options.number % len(shard.nodes)]
 
@@ -228,7 +232,7 @@ class Worker:
         options = ClientOptions(
             node=node,
             timeout_s=self._options.timeout_s,
-            prefix=self._workload.options.prefix,
+            prefix=self._options.prefix,
             credentials=database.options.credentials,
             options=database.options.options,
             readonly=readonly,

@@ -19,7 +19,6 @@ from harness.redis.client.errors import outcome_of
 from harness.redis.client.pool import ConnectionPool
 from harness.redis.client.write_concern import Apply, WriteConcern, concerned, parse_concern
 from harness.running.worker import Worker, WorkerOptions, not_sent
-from harness.topology import Shard
 from harness.workloads.base import Workload
 
 
@@ -94,9 +93,6 @@ class RedisWorker(Worker):
             super()._forget_route(op, node)
         elif node is not None and op.node is None:
             self._guide.failed(node)
-
-    def _leaderless_node(self, shard: Shard) -> None:
-        return None
 
     def _validated(self, op: Op, done: Op) -> Op:
         if not isinstance(done, Op):
