@@ -20,6 +20,7 @@ import click
 from harness.cli.commands import COMMANDS, cli
 from harness.cli.list_ import available, options_of, places
 from harness.nemesis import catalogue
+from harness.nemesis.definition import Definition
 from harness.registry import load, names
 from harness.running.resolving import workload_class
 from harness.violations import TYPES, ViolationType
@@ -47,6 +48,40 @@ def faults() -> str:
         for fault in catalogue.every()
     ]
     return table(("fault", "what it does"), rows)
+
+
+def _fields(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def _by_fault(head: Sequence[str], cells: Callable[[Definition], Sequence[str]]) -> str:
+    """Return a table with a row for each fault. Faults with equal cells share a row."""
+    rows: dict[tuple[str, ...], list[str]] = {}
+    for fault in sorted(catalogue.every(), key=lambda each: each.name):
+        assert isinstance(fault, Definition)
+        rows.setdefault(tuple(cells(fault)), []).append(fault.name)
+    return table(("fault", *head), ([_fields(same), *row] for row, same in rows.items()))
+
+
+def fault_requirements() -> str:
+    return _by_fault(["needs"], lambda fault: ["; ".join(each.summary for each in fault.requires)])
+
+
+def fault_arguments() -> str:
+    def arguments(fault: Definition) -> str:
+        return "<br>".join(
+            f"`{name}`{' (optional)' if parameter.optional else ''}: {parameter.doc}"
+            for name, parameter in fault.parameters.items()
+        )
+
+    return _by_fault(["arguments"], lambda fault: [arguments(fault) or "none"])
+
+
+def fault_effects() -> str:
+    return _by_fault(
+        ["`did`", "`effect`", "it had an effect if"],
+        lambda fault: [_fields(fault.records), _fields(fault.measures), fault.effective_if],
+    )
 
 
 def violations() -> str:
@@ -220,6 +255,9 @@ def code_of(name: str) -> Callable[[], str]:
 
 TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults,
+    "requirements of faults": fault_requirements,
+    "arguments of faults": fault_arguments,
+    "effects of faults": fault_effects,
     "violations": violations,
     "faults outside all": faults_outside_all,
     "places of faults": places_of_faults,

@@ -3,7 +3,7 @@
 A line `sometimes("a write was refused after the lease ended")` marks one. It costs a look at a
 global while nobody listens, and changes nothing in what a run does. A hunt listens, and keeps
 the points of each run: one that no run has reached is code about which the hunt proves nothing.
-In a simulation the fault `ambush` strikes at them.
+In a simulation they can also trigger faults.
 """
 
 from __future__ import annotations

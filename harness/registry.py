@@ -72,6 +72,14 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     )
 
 
+@functools.cache
+def built_in(group: str, name: str) -> Any:
+    """Return the class that this package registers under a name, or None. Unlike `load`, this never
+    imports a user's code. Raises `ImportError` if a plug-in lacks a library."""
+    ours = (e for e in _all().select(group=group, name=name) if e.module.startswith("harness."))
+    return next((entry_point.load() for entry_point in ours), None)
+
+
 def meant(name: str, known: Iterable[str]) -> str:
     """Return the question whether one of the known names was meant; nothing if none is like it."""
     near = difflib.get_close_matches(name, list(known), 1)

@@ -17,7 +17,7 @@ from harness.errors import UsageError
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis import catalogue, grudges
-from harness.nemesis.kill import Kill
+from harness.nemesis.process import Kill
 from harness.nemesis.system import System
 from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run

@@ -12,7 +12,7 @@ from harness import pipeline
 from harness.errors import UsageError
 from harness.history.record import PlannedFault
 from harness.history.sentences import did
-from harness.nemesis.turn import PartitionTurn
+from harness.nemesis.compound import PartitionTurn
 from harness.points import listening
 from harness.results import plan_run
 from harness.running.assembly import assemble
@@ -71,7 +71,7 @@ def test_nothing_keeps_an_az_from_being_readmitted(tmp_path: Path, nemesis: str,
 
 def test_a_fault_needs_no_hash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One of the user's that is a dataclass has none."""
-    monkeypatch.setattr("harness.nemesis.kill.Kill.__hash__", None)
+    monkeypatch.setattr("harness.nemesis.process.Kill.__hash__", None)
     assert assemble(Spec(**SIMULATED, nemesis="kill,pause", storm=True), tmp_path).plan.faults
 
 

@@ -467,8 +467,8 @@ class Events(list[Event[Any]]):
 
 
 def _as_it_struck(began: Event[FaultBegan], end: Event[FaultEnded] | None) -> Event[FaultBegan]:
-    """Return the beginning of a fault; of one that lay in wait, that of its blow, which only its
-    end tells."""
+    """Return the beginning of a fault. A fault that waits for a trigger begins when the trigger
+    comes, which it reports in its effect, as `struck`."""
     struck = end.what.effect.get("struck") if end else None
     if not isinstance(struck, dict) or "after_ms" not in struck:
         return began

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.history.events import Events
+from harness.history.faults import has_tag
 from harness.history.operations import Pair
 
 REPLIED: Final = "replied"  # in the effect of a fault: the nodes that replied while paused
@@ -19,7 +20,7 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
     request that was sent after the pause began. `get_pairs` is called only if there are pauses."""
     refuted = {}
     for began, ended in events.faults():
-        if began.what.fault != "pause" or began.ended is None or ended is None:
+        if began.ended is None or ended is None or not has_tag(began.what.fault, "paused"):
             continue
         pairs, node = get_pairs(), began.what.did.get("node")
         first = bisect_left(pairs, began.index, key=lambda p: p.invoke.index)

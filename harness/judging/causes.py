@@ -8,26 +8,13 @@ than a partition.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
-from harness.checkers.durability.loss import RESTARTS
 from harness.checkers.durability.promotions import SEEN_LATE_NS, Promotions
 from harness.history.events import Event, FaultBegan, FaultEnded
+from harness.history.faults import Tag, has_tag
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
-
-ENDS: Final = frozenset(
-    {"kill", "restart", "power", "power-all", "cut-and-kill", "split-and-kill", "pause-and-kill",
-     "move-and-kill", "wipe", "wipe-behind", "damage", "damage-behind", "upgrade",
-     "unreadable-disk"}
-)  # fmt: skip
-LASTING: Final = frozenset(
-    {"pause", "slow", "lossy", "slow-disk", "clock-drift", "client-pause", "disconnect", "ambush",
-     "throttle", "garble", "half-open", "stalled-disk", "full-disk", "failing-sync", "clock-freeze",
-     "move-replica"}
-)  # fmt: skip
-CLOCKS: Final = frozenset({"clock-jump", "clock-drift", "clock-freeze"})
-
 
 Stood = tuple[Event[FaultBegan], Event[FaultEnded] | None]  # a fault, and its end, if there is one
 
@@ -60,13 +47,13 @@ def cause(
         (began, healed)
         for began, healed in recorded.events.faults()
         if began.happened and began.ended is not None and began.ended <= end
-        if began.what.fault != "ambush" or "node" in began.what.did  # else it struck nobody
+        if not has_tag(began.what.fault, "deferred") or "node" in began.what.did
         if healed is None or healed.what.effective
-        if began.time >= begin or (_lasts(began.what.fault) and _stood(healed, begin))
+        if began.time >= begin or (has_tag(began.what.fault, "lasting") and _stood(healed, begin))
     ]
-    kinds = [CLOCKS] if timed else []
-    for few in (*kinds, ENDS, None):
-        its = [each for each in stood if few is None or each[0].what.fault in few]
+    preferred: list[Tag] = ["clock", "kills"] if timed else ["kills"]
+    for tag in (*preferred, None):
+        its = [each for each in stood if tag is None or has_tag(each[0].what.fault, tag)]
         if its:
             return _told(*_nearest(its, begin, node), begin, end)
     return None
@@ -75,7 +62,7 @@ def cause(
 def was_ended(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return whether a fault ended the process of a node between two times, in ns."""
     return any(
-        began.happened and began.what.fault in RESTARTS and node in _nodes(began.what.did)
+        began.happened and has_tag(began.what.fault, "restarts") and node in _nodes(began.what.did)
         for began, _ in recorded.events.faults()
         if begin <= began.time <= end
     )
@@ -118,10 +105,6 @@ def _nearest(stood: Sequence[Stood], begin: int, node: str | None) -> Stood:
     return next((each for each in later if node in _nodes(each[0].what.did)), later[0])
 
 
-def _lasts(fault: str) -> bool:
-    return fault in LASTING or fault.startswith("partition")
-
-
 def _stood(healed: Event[FaultEnded] | None, time: int) -> bool:
     """Return whether a fault that had begun still stood at a time."""
     return healed is None or (healed.ended or healed.time) >= time
@@ -138,5 +121,5 @@ def _told(
 ) -> Cause:
     fault = began.what.fault
     stood = healed is None or began.time < begin or healed.time > end
-    way = "while" if stood and _lasts(fault) else "after"
+    way = "while" if stood and has_tag(fault, "lasting") else "after"
     return Cause(f"{way} {did(fault, began.what.did).what}", began.time)

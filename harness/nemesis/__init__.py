@@ -1,8 +1,11 @@
 """Faults that are injected into the system under test.
 
-`protocol`: the protocol of a fault; `system`: what faults act on, and the active faults' state;
-`availability`: reasons why a fault is not available; `victims`: how processes are drawn and found;
-`catalogue`: the registered faults; `nemesis` injects and heals them and measures their effects;
-`schedule`: a plan as a generator; `grudges`: the shapes of partitions; `links`: the links of a
-process. Every other file is a fault.
+A fault is a definition (`definition`): typed parameters, requirements, a sentence, and `inject`.
+The families are `partition`, `network`, `process`, `disk`, `clock`, `role` and `membership`.
+`compound` has faults that are sequences of steps, `ambush` a partition that failpoints trigger,
+and `user_command` the faults of --fault-command.
+
+`protocol` is what the harness needs from any fault, `system` what faults act on, `victims` the
+roles that select processes, and `availability` the requirements. `catalogue` loads faults by name,
+`schedule` turns a plan into operations, and `nemesis` executes them.
 """

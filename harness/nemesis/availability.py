@@ -1,11 +1,20 @@
-"""Reasons why a fault is not available for a target in an environment."""
+"""The requirements of faults, and the reasons why a target or an environment does not meet them."""
 
 from __future__ import annotations
 
-from typing import Any
+import contextlib
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
-from harness.db import Target
-from harness.environments.protocol import CanStart, Environment
+from harness.db import Database, HasLog, features_of
+from harness.environments.protocol import (
+    CanCutClients,
+    CanKill,
+    CanPartition,
+    CanPause,
+    CanStart,
+    Environment,
+)
 from harness.errors import UsageError
 from harness.registry import load, names
 
@@ -13,7 +22,7 @@ OWN = "; use --fault-command to inject the fault with your own commands"
 
 
 def lacking(
-    target: Target,
+    target: Database,
     env: Environment,
     *,
     environment: tuple[type | tuple[type, ...], str] | None = None,
@@ -40,19 +49,85 @@ def lacking(
 
 
 def _those_that_do(group: str, kind: type | tuple[type, ...]) -> str:
-    """Name the registered classes that have a capability, as a hint."""
+    """Return a hint that names the registered classes with a capability."""
     kinds = kind if isinstance(kind, tuple) else (kind,)
+    members = [_own_members(each) for each in kinds]
+    return _supported_by(
+        group, lambda found: any(all(hasattr(found, name) for name in each) for each in members)
+    )
+
+
+def _supported_by(group: str, supports: Callable[[Any], object]) -> str:
     able = []
     for name in names(group):
-        try:
-            found = load(group, name)
-        except (ImportError, AttributeError, UsageError):
-            continue
-        if any(all(hasattr(found, member) for member in _own_members(each)) for each in kinds):
-            able.append(name)
+        with contextlib.suppress(ImportError, AttributeError, UsageError):
+            if supports(load(group, name)):
+                able.append(name)
     return f" (supported by: {', '.join(able)})" if able else ""
 
 
 def _own_members(kind: type[Any]) -> list[str]:
     """Return the members that a capability adds to the protocol that it extends."""
     return [m for m in vars(kind) if not m.startswith("_")]
+
+
+class Requirement(NamedTuple):
+    """A condition for a fault to be available.
+
+    Attributes:
+        summary: The condition as a noun phrase, for documentation.
+        check: Returns the reason why the condition is not met, or None.
+    """
+
+    summary: str
+    check: Callable[[Database, Environment], str | None]
+
+
+def environment_can(protocol: type | tuple[type, ...], action: str) -> Requirement:
+    """Require an environment that implements a protocol, or one of several."""
+    return Requirement(
+        f"an environment that can {action}",
+        lambda target, env: lacking(target, env, environment=(protocol, f"cannot {action}")),
+    )
+
+
+def target_has(protocol: type, feature: str, otherwise: str = "") -> Requirement:
+    """Require a target with a capability. `otherwise` completes "target NAME ..."."""
+    capability = protocol, otherwise or f"does not support {feature}"
+    return Requirement(feature, lambda target, env: lacking(target, env, capability=capability))
+
+
+def target_feature(field: str, feature: str, otherwise: str) -> Requirement:
+    """Require a target that sets a field of `Features`. `otherwise` completes "target NAME ..."."""
+
+    def check(target: Database, env: Environment) -> str | None:
+        if getattr(target.features, field):
+            return None
+        hint = _supported_by("harness.targets", lambda kind: getattr(features_of(kind), field))
+        return f"target {target.name} {otherwise}{hint}"
+
+    return Requirement(feature, check)
+
+
+def target_is(summary: str, condition: Callable[[Any], object], otherwise: str) -> Requirement:
+    """Require a condition on the target's configuration. `otherwise` may contain `{name}`."""
+    return Requirement(
+        summary,
+        lambda target, env: None if condition(target) else otherwise.format(name=target.name),
+    )
+
+
+def min_nodes(count: int) -> Requirement:
+    return Requirement(f"{count} nodes", lambda target, env: lacking(target, env, nodes=count))
+
+
+KILLS = environment_can(CanKill, "kill processes")
+PAUSES = environment_can(CanPause, "pause processes")
+NODE_LINKS = environment_can(CanPartition, "block or delay traffic between nodes")
+ANY_LINKS = environment_can((CanPartition, CanCutClients), "block or delay network traffic")
+_ATTACHES = CanStart, "only attaches to running nodes, and cannot start new processes"
+STARTS = Requirement(
+    "an environment that can start processes",
+    lambda target, env: lacking(target, env, environment=_ATTACHES),
+)
+LOG = target_has(HasLog, "a separate transaction log", "has no separate transaction log")

@@ -6,9 +6,14 @@ A grudge is a directed map {process: processes whose packets it drops}. All func
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Iterable, Mapping, Sequence
 
 from harness.environments.protocol import Grudge
+from harness.history.sentences import listed
+
+MAX_NAMES = 4  # in a sentence; a longer list is abbreviated
+_CLIENT_HOST = re.compile(r"c[0-9]+")
 
 
 def split(*components: Sequence[str]) -> Grudge:
@@ -92,3 +97,29 @@ def as_json(grudge: Grudge) -> dict[str, list[str]]:
 
 def from_json(given: Mapping[str, Sequence[str]]) -> Grudge:
     return {node: frozenset(dropped) for node, dropped in given.items()}
+
+
+def describe(grudge: Mapping[str, Sequence[str]]) -> str:
+    """Return a sentence such as `n1 was partitioned from n2 and n3`."""
+    groups: dict[tuple[str, ...], list[str]] = {}
+    for sink, sources in grudge.items():
+        if sources:
+            groups.setdefault(tuple(sorted(sources)), []).append(sink)
+    flows = {sources: tuple(sorted(sinks)) for sources, sinks in groups.items()}
+    clauses = []
+    for sources, sinks in sorted(flows.items(), key=lambda flow: (len(flow[0]), flow)):
+        one, other = _processes(sources), _processes(sinks)
+        if len(sinks) > MAX_NAMES and {*sources, *sinks} >= grudge.keys():
+            other = "all others"
+        if flows.get(sinks) != sources:
+            clauses.append(f"traffic from {one} to {other} was blocked")
+        elif (len(sources), sources) < (len(sinks), sinks):
+            are = "were" if sources[1:] or _CLIENT_HOST.fullmatch(sources[0]) else "was"
+            clauses.append(f"{one} {are} partitioned from {other}")
+    return "; ".join(clauses) or "no link was blocked"
+
+
+def _processes(names: Sequence[str]) -> str:
+    """Return a list of processes or client hosts in words."""
+    clients = "clients on " if all(map(_CLIENT_HOST.fullmatch, names)) else ""
+    return clients + listed(names, MAX_NAMES)

@@ -1,4 +1,4 @@
-"""Nodes and shards that leave and join while clients use the database."""
+"""Faults that remove nodes from shards and add them to shards while clients use the database."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import asyncio
 import contextlib
 from typing import Any
 
-from harness.db import ChangesMembers, Target
+from harness.db import ChangesMembers, Database, MovesReplicas
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
-from harness.nemesis.availability import lacking
+from harness.nemesis.availability import KILLS, STARTS, target_has, target_is
+from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.grudges import flows
-from harness.nemesis.kill import KILLS
-from harness.nemesis.move_slots import Move, SlotsArguments, chosen, drawn_move
+from harness.nemesis.move_slots import POLL_S, Move, MoveSlots, chosen
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -25,24 +25,72 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.nemesis.upgrade import STARTS
 from harness.topology import SLOTS, Shard
 
-KNOWN_NS = 10**9  # within which the shards know of a new one
-EMPTY_NS = 20 * 10**9
-LOOK_S = 0.05
+NEW_SHARD_TIMEOUT_NS = 10**9  # until the other shards know of a new shard
+DRAIN_TIMEOUT_NS = 20 * 10**9
 
 
-class MembershipArguments(SlotsArguments):
-    """Arguments of `membership`, beside those of a move. `replica`: the one that leaves, as a
-    role or by name. `founds`: whether it becomes the primary of a new shard, to which the slots
-    move."""
-
-    replica: victims.Name
-    founds: bool
+def _has_replica(target: Database) -> bool:
+    return any(len(shard.nodes) > 1 for shard in target.topology().shards)
 
 
-class Membership:
+class MoveReplica(Definition):
+    """Move a replica to another shard with CLUSTER REPLICATE. The replica holds its old shard's
+    data until it has synchronized. Healing moves it back, unless it has become the primary."""
+
+    name = "move-replica"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"roles"}), in_all=False)
+    tags = frozenset({"lasting"})
+    requires = (
+        STARTS,
+        target_has(MovesReplicas, "moving a replica to another shard"),
+        target_is(
+            "2 shards and a replica",
+            lambda target: len(target.topology().shards) > 1 and _has_replica(target),
+            "it needs two shards and at least one replica; increase --nodes",
+        ),
+    )
+    parameters = {
+        "replica": Parameter(victims.Name, "the replica to move"),
+        "to": Parameter(victims.Name, "a node of the destination shard"),
+    }
+    records = ("node", "left", "for")
+    measures = ("node", "joined")
+    effective_if = "the replica followed the other primary"
+    sentence = "replica {node} moved from {left} to {for}"
+
+    def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
+        shards = system.target.topology().shards
+        home = chance.rng.choice([each for each in shards if each.nodes[1:]])
+        other = chance.rng.choice([each for each in shards if each is not home])
+        return {"replica": f"replica 1 of {home.name}", "to": f"primary of {other.name}"}
+
+    async def inject(
+        self, system: System[Environment, MovesReplicas], arguments: Arguments
+    ) -> Injection:
+        topology, to = system.target.topology(), arguments["to"]
+        node = victims.resolve(arguments["replica"], system)
+        home, other = topology.of_node(node), topology.of_node(to) or victims.shard_of(to, system)
+        if home is None or home.primary == node or home.name == other.name:
+            raise Skipped(f"{node} is not a replica, or already belongs to shard {other.name}")
+
+        async def heal() -> Effect:
+            shard = system.target.topology().of_node(node)
+            if shard is None or shard.name == home.name:
+                return Effect(False, {"node": node})
+            if shard.primary == node or node not in system.up:
+                return Effect(True, {"node": node})
+            await system.target.move_replica(node, home.name)
+            return Effect(True, {"node": node, "joined": home.name})
+
+        moved = Injection({"node": node, "left": home.name, "for": other.name}, heal)
+        async with rolled_back_on_failure(moved):
+            await system.target.move_replica(node, other.name)
+        return moved
+
+
+class Membership(Definition):
     """Remove a replica from its shard, and add it back when the fault is healed. If there are
     several shards, the node may meanwhile become the primary of a new shard and receive slots.
     Healing then migrates those slots to another shard and removes the new shard."""
@@ -54,21 +102,27 @@ class Membership:
         ends_processes=True,
         moves_slots=True,
     )
-    takes = MembershipArguments
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        has = ChangesMembers, "does not support adding or removing nodes while it runs"
-        reason = lacking(target, env, environment=STARTS)
-        reason = reason or lacking(target, env, environment=KILLS, capability=has)
-        if reason is None and all(len(shard.nodes) < 2 for shard in target.topology().shards):
-            return "no shard has a replica; increase --nodes"
-        return reason
+    requires = (
+        STARTS,
+        KILLS,
+        target_has(ChangesMembers, "adding or removing nodes while it runs"),
+        target_is("a replica", _has_replica, "no shard has a replica; increase --nodes"),
+    )
+    parameters = {
+        **MoveSlots.parameters,
+        "replica": Parameter(victims.Name, "the replica to remove"),
+        "founds": Parameter(bool, "the node forms a new shard, which receives the slots"),
+    }
+    records = ("node", "left", "founded", *MoveSlots.records)
+    measures = ("node", "joined")
+    effective_if = "the node rejoined its shard"
+    sentence, detail = "{node} left {left}", "and formed the new shard {founded}"
 
     def draw(self, chance: DrawContext, system: System[CanKill, ChangesMembers]) -> Arguments:
         topology = system.target.topology()
         shard, suffix = victims.draw_shard(chance.rng, topology)
         return {
-            **drawn_move(chance, system),
+            **super().draw(chance, system),
             "replica": f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}",
             "founds": len(topology.shards) > 1 and chance.rng.random() < 0.5,
         }
@@ -140,7 +194,7 @@ class DepartedNode:
         self.did["founded"] = name = await system.target.join(self._node, None)
         system.borrowed.add(name)
         system.down.discard(self._node)
-        deadline = system.env.now() + KNOWN_NS
+        deadline = system.env.now() + NEW_SHARD_TIMEOUT_NS
         while system.env.now() < deadline:
             try:
                 move = chosen(system, self._arguments, to=name)
@@ -148,13 +202,13 @@ class DepartedNode:
                 self.did |= move._asdict()
                 return
             except Skipped:
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
 
     async def heal(self) -> Effect:
         system, node = self._system, self._node
         shard = system.target.topology().of_node(node)
         if shard is not None and shard.name != self._home:
-            await self._empty(shard)
+            await self._drain(shard)
             await self.leave()
             system.borrowed.discard(shard.name)
             shard = None
@@ -165,15 +219,15 @@ class DepartedNode:
         system.down.discard(node)
         return Effect(True, {"node": node, "joined": self._home})
 
-    async def _empty(self, founded: Shard) -> None:
+    async def _drain(self, founded: Shard) -> None:
         """Move all slots away from a shard. Raises `EnvironmentFailed` if that takes too long."""
         system, shard = self._system, founded.name
-        deadline = system.env.now() + EMPTY_NS
-        empty = 0  # how often it was found so
+        deadline = system.env.now() + DRAIN_TIMEOUT_NS
+        empty = 0  # consecutive polls that found the shard empty
         while empty < 2:
             if system.env.now() > deadline:
                 raise EnvironmentFailed(f"timed out migrating all slots away from shard {shard}")
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             if await system.target.moves_under_way():
                 empty = 0
                 continue

@@ -1,80 +1,82 @@
-"""Slots that move from one shard to another, with their keys.
+"""Slot migration: hash slots move between shards, with their keys.
 
-One move is soon over, and clients and other faults would seldom meet it. So the slots go there and
-back until the fault is healed. What counts as an effect is that they have changed their owner: a
-move that the shards take back is measured, but shows nothing.
+One migration is soon over, so clients and other faults would rarely overlap it. The slots therefore
+move back and forth until the fault is healed. Only a change of owner counts as an effect; a
+migration that the shards roll back is counted separately.
 
-Few of the 16384 slots have keys. So the range that is drawn is aimed: it gets some that have, and
-if it can, it begins and ends with one, as that is where a range is read wrongly.
+Few of the 16384 slots have keys. So the random range is moved to include some that do, and if
+possible it begins and ends with such a slot, to expose off-by-one errors.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Annotated, Any, NamedTuple, TypedDict
+from typing import Annotated, Any, NamedTuple
 
 from msgspec import Meta
 
-from harness.db import MovesSlots, Target
+from harness.db import MovesSlots
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
-from harness.nemesis.availability import lacking
+from harness.nemesis.availability import target_has, target_is
+from harness.nemesis.definition import Definition, Parameter, integer, uniform
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
 from harness.points import sometimes
 from harness.topology import SLOTS, slot_of
 
-LOOK_S = 0.05
-ENDS_NS = 10**9
-HEARD_NS = 5 * 10**8
-AT_LEAST, AT_MOST = SLOTS // 8, 2 * SLOTS // 3  # up to all slots of a shard
+POLL_S = 0.05
+FINISH_TIMEOUT_NS = 10**9
+PROPAGATION_TIMEOUT_NS = 5 * 10**8  # until the topology shows the result of a migration
 
 
-class Aimed(TypedDict, total=False):
-    """`aimed`: the range goes where keys are; else it is just as it is given."""
-
-    aimed: bool
+def _draw_destination(chance: DrawContext, system: System[Any, Any]) -> int:
+    return chance.rng.randrange(max(1, len(system.target.topology().shards) - 1))
 
 
-class SlotsArguments(Aimed):
-    """Which slots move where. `slot`: one of them; `count`: as many as its shard has around it, at
-    most; `to`: which of the other shards, in their order, gets them."""
-
-    slot: Annotated[int, Meta(ge=0, lt=SLOTS)]
-    count: Annotated[int, Meta(ge=1, le=SLOTS)]
-    to: Annotated[int, Meta(ge=0)]
-
-
-class MoveSlots:
+class MoveSlots(Definition):
     """Migrate hash slots back and forth between shards while clients use them. The target must have
     several shards (`--option shards=3`)."""
 
     name = "move-slots"
     traits = Traits(layer=Layer.ROLES, disturbs=frozenset({"roles"}), moves_slots=True)
-    takes = SlotsArguments
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        reason = lacking(target, env, capability=(MovesSlots, "does not support slot migration"))
-        if reason is None and len(target.topology().shards) < 2:
-            return "slot migration needs at least two shards; pass --option shards=2"
-        return reason
-
-    def draw(self, chance: DrawContext, system: System[Environment, MovesSlots]) -> Arguments:
-        return drawn_move(chance, system)
+    tags = frozenset({"hands-over"})
+    requires = (
+        target_has(MovesSlots, "slot migration"),
+        target_is(
+            "2 shards",
+            lambda target: len(target.topology().shards) >= 2,
+            "slot migration needs at least two shards; pass --option shards=2",
+        ),
+    )
+    parameters = {
+        "slot": Parameter(
+            Annotated[int, Meta(ge=0, lt=SLOTS)], "a slot in the range", uniform(0, SLOTS - 1)
+        ),
+        "count": Parameter(
+            integer(1, SLOTS),
+            "the maximum length of the range; from an eighth of all slots to all slots of a shard",
+            uniform(SLOTS // 8, 2 * SLOTS // 3),
+        ),
+        "to": Parameter(
+            integer(0), "the destination, counted from 0 among the other shards", _draw_destination
+        ),
+        "aimed": Parameter(
+            bool,
+            "move the range to slots that have keys, and trim it to begin and end with such slots "
+            "if that keeps half of it; true in random plans",
+            lambda chance, system: True,
+            optional=True,
+        ),
+    }
+    records = ("first", "last", "source", "target")
+    measures = ("moves", "taken_back", "goes_on")
+    effective_if = "slots changed their owner"
+    sentence = "slots {first} to {last} migrated from {source} to {target}"
 
     async def inject(self, system: System[Environment, MovesSlots], arguments: Arguments) -> Moving:
         return Moving(system, chosen(system, arguments))
-
-
-def drawn_move(chance: DrawContext, system: System[Any, MovesSlots]) -> Arguments:
-    """Draw which slots move where."""
-    return {
-        "slot": chance.rng.randrange(SLOTS),
-        "count": chance.rng.randint(AT_LEAST, AT_MOST),
-        "to": chance.rng.randrange(max(1, len(system.target.topology().shards) - 1)),
-        "aimed": True,
-    }
 
 
 def chosen(system: System[Any, MovesSlots], arguments: Arguments, to: str | None = None) -> Move:
@@ -129,31 +131,31 @@ class Moving:
         self._moves = 0
         self._taken_back = 0
         self._begun = False
-        self._task = asyncio.get_running_loop().create_task(self._go_on())
+        self._task = asyncio.get_running_loop().create_task(self._migrate_repeatedly())
 
-    async def _go_on(self) -> None:
+    async def _migrate_repeatedly(self) -> None:
         while True:
-            # There is one while a primary does not answer.
+            # A primary that does not reply also counts as a pending migration.
             if not await self._system.target.moves_under_way():
                 await self._await_arrival()
                 with contextlib.suppress(Skipped):  # another fault moves them, or a primary is away
                     await self._next.begin(self._system)
                     self._begun = True
-            await asyncio.sleep(LOOK_S)  # clients use the slots where they are
+            await asyncio.sleep(POLL_S)  # clients use the slots where they are
 
     async def _await_arrival(self) -> None:
-        """Notice where the slots are after a move, of which nodes may hear a little later."""
-        deadline = self._system.env.now() + HEARD_NS
-        self._look()
+        """Wait until the topology shows the result of the last migration."""
+        deadline = self._system.env.now() + PROPAGATION_TIMEOUT_NS
+        self._check_arrival()
         while self._begun and self._system.env.now() < deadline:
-            await asyncio.sleep(LOOK_S)
-            self._look()
+            await asyncio.sleep(POLL_S)
+            self._check_arrival()
         if self._begun:
             sometimes("slots that moved were taken back")
         self._taken_back += self._begun  # they are where they were
         self._begun = False
 
-    def _look(self) -> None:
+    def _check_arrival(self) -> None:
         """If the slots have arrived, they are to move back next."""
         shard = self._system.target.topology().shard_named(self._next.target)
         if shard is not None and shard.serves(self._next.first) and shard.serves(self._next.last):
@@ -162,15 +164,15 @@ class Moving:
             self._next = self._next._replace(source=self._next.target, target=self._next.source)
 
     async def heal(self) -> Effect:
-        """End the moves: the last one is completed or aborted by the shards. If none has ended yet,
-        because of other faults, which are healed by now, it gets a moment for that."""
+        """Stop migrating; the shards complete or abort the last migration. If other faults, which
+        are healed by now, kept every migration from finishing, wait briefly for one."""
         self._task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._task
-        deadline = self._system.env.now() + ENDS_NS
+        deadline = self._system.env.now() + FINISH_TIMEOUT_NS
         while self._begun and not self._moves and self._system.env.now() < deadline:
-            await asyncio.sleep(LOOK_S)
-            self._look()
+            await asyncio.sleep(POLL_S)
+            self._check_arrival()
         shard = self._system.target.topology().shard_named(self._next.target)
         # Slots that move one by one have changed their owners long before the last one arrives.
         begun = self._begun and shard is not None and shard.serves(self._next.first)

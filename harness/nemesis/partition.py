@@ -1,13 +1,12 @@
-"""Network partitions: cut links hold their bytes while connections stay open.
+"""Network partitions: blocked links hold their bytes while connections stay open.
 
-A grudge is drawn among roles (`primary`; `replica 1`, the first of the other nodes) and names of
-hosts, processes of the log and client hosts. Roles are resolved when it is injected, and a host is
-cut off with all processes on it.
+A grudge is drawn among roles (`primary`; `replica 1`, the first of the other nodes) and the names
+of hosts, log replicas and client hosts. Roles are resolved on injection, and a host is partitioned
+with all its processes.
 
-Many random grudges would test nothing: two replicas of Redis do not talk to each other, and a log
-whose AZs are all apart only waits. So grudges are drawn until one cuts a link in use and leaves
-what the target tolerates, whichever node is the primary by then. What a cut did is measured by the
-bytes that it held.
+Many random grudges would test nothing: two Redis replicas do not talk to each other, and a log
+whose replicas are all isolated only waits. So grudges are drawn until one blocks a link in use and
+stays within the target's fault tolerance, whichever node is the primary by then.
 """
 
 from __future__ import annotations
@@ -15,17 +14,28 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, ClassVar, Literal, TypedDict
+from dataclasses import replace
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from msgspec import Meta
 
-from harness.db import HasBus, Target
+from harness.db import Database, HasBus
 from harness.environments.nodes import BUS
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
-from harness.history.sentences import counted
+from harness.history.sentences import Told, counted
 from harness.nemesis import grudges, victims
-from harness.nemesis.availability import lacking
+from harness.nemesis.availability import (
+    ANY_LINKS,
+    LOG,
+    NODE_LINKS,
+    Requirement,
+    environment_can,
+    min_nodes,
+    target_has,
+    target_is,
+)
+from harness.nemesis.definition import Definition, Parameter
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
@@ -36,13 +46,32 @@ from harness.nemesis.protocol import (
     Traits,
     rolled_back_on_failure,
 )
-from harness.nemesis.slow import CUTS, LINKS
 from harness.nemesis.system import System
-from harness.nemesis.wipe import LOG
 from harness.topology import Shard, Topology
 
-TRIES = 50  # attempts to draw a grudge that cuts a link in use and is tolerated by the target
-Draw = Callable[[list[str], System[Any, Any], random.Random], Grudge]
+TRIES = 50  # attempts to draw a grudge that blocks a link in use and is tolerated by the target
+
+
+class Shape(NamedTuple):
+    """A kind of partition.
+
+    Attributes:
+        doc: The description of the preset `partition-KIND`.
+        draw: Returns a random grudge among hosts. The first host is a primary.
+        group: "log" shapes separate single processes. The others separate whole hosts.
+        min_hosts: The number of hosts that the shape needs.
+        requires: Requirements in addition to those of the group.
+    """
+
+    doc: str
+    draw: Callable[[list[str], System[Any, Any], random.Random], Grudge]
+    group: Literal["nodes", "clients", "cluster", "log"] = "nodes"
+    min_hosts: int = 2
+    requires: Sequence[Requirement] = ()
+
+
+def _isolate_primary(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+    return grudges.one_host(hosts, hosts[0])
 
 
 def _one_way(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
@@ -84,34 +113,80 @@ def _primaries(hosts: list[str], system: System[Any, Any], rng: random.Random) -
     return grudges.split(some, [host for host in hosts if host not in some])
 
 
-# By kind: the least number of hosts, and the function that draws a grudge among them.
-KINDS: Mapping[str, tuple[int, Draw]] = {
-    "one": (2, lambda hosts, system, rng: grudges.one_host(hosts, rng.choice(hosts))),
-    "primary": (2, lambda hosts, system, rng: grudges.one_host(hosts, hosts[0])),
-    "halves": (2, lambda hosts, system, rng: grudges.halves(hosts, rng)),
-    "minority": (2, lambda hosts, system, rng: grudges.minority(hosts, rng)),
-    "ring": (4, lambda hosts, system, rng: grudges.majorities_ring(hosts, rng)),
-    "bridge": (3, lambda hosts, system, rng: grudges.bridge(hosts, rng)),
-    "one-way": (2, _one_way),
-    "client": (1, _clients),
+CLUSTER = target_has(HasBus, "a Redis Cluster", "is not a Redis Cluster")
+SEPARATE_BUS = environment_can(CanAnnounce, "block the cluster bus separately from other traffic")
+THREE_SHARDS = target_is(
+    "3 shards",
+    lambda target: len(target.topology().shards) >= 3 or not isinstance(target, HasBus),
+    "isolating a minority of primaries needs at least three shards; pass --option shards=3",
+)
+GROUP_REQUIRES: Mapping[str, Sequence[Requirement]] = {
+    "nodes": (NODE_LINKS,),
+    "clients": (ANY_LINKS,),
+    "cluster": (NODE_LINKS, CLUSTER),
+    "log": (NODE_LINKS, LOG),
 }
-LOG_KINDS: Mapping[str, Draw] = {
-    "log": lambda hosts, system, rng: grudges.split(hosts[:1], system.azs),
-    "acks": lambda hosts, system, rng: grudges.one_way(system.azs, hosts[:1]),
-    "az": _az,
-    "azs": _azs,
-}
-WITHIN_A_HOST = frozenset(LOG_KINDS)  # kinds that cut single processes, not hosts
-CLUSTER_KINDS: Mapping[str, Draw] = {
-    "replicas": _replicas,
-    "primaries": _primaries,
-    "bus": lambda hosts, system, rng: grudges.one_host(hosts, hosts[0]),
-}
-DRAWS = {**{kind: draw for kind, (_, draw) in KINDS.items()}, **LOG_KINDS, **CLUSTER_KINDS}
-CLUSTER = (HasBus, "is not a Redis Cluster")
-BUS_ALONE = (CanAnnounce, "cannot block the cluster bus separately from other traffic")
-DRAWN = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
-NAMED = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
+# `partition` chooses by position in this table, so another order changes every seed's plan.
+SHAPES: Mapping[str, Shape] = {
+    "one": Shape(
+        "Partition one node from all other nodes.",
+        lambda hosts, system, rng: grudges.one_host(hosts, rng.choice(hosts)),
+    ),
+    "primary": Shape("Partition the primary from all other nodes.", _isolate_primary),
+    "halves": Shape(
+        "Partition the nodes into two halves.",
+        lambda hosts, system, rng: grudges.halves(hosts, rng),
+    ),
+    "minority": Shape(
+        "Partition a minority of the nodes from the majority.",
+        lambda hosts, system, rng: grudges.minority(hosts, rng),
+    ),
+    "ring": Shape(
+        "Partition the nodes so that each node reaches a majority, but no two reach the same "
+        "majority.",
+        lambda hosts, system, rng: grudges.majorities_ring(hosts, rng),
+        min_hosts=4,
+    ),
+    "bridge": Shape(
+        "Split the nodes into two groups, with one bridge node that can reach both.",
+        lambda hosts, system, rng: grudges.bridge(hosts, rng),
+        min_hosts=3,
+    ),
+    "one-way": Shape(
+        "Block traffic between the primary and the other nodes in one direction only.", _one_way
+    ),
+    "client": Shape("Partition some client hosts from the primary.", _clients, "clients", 1),
+    "replicas": Shape(
+        "Partition the primary of a cluster shard from its replicas, but not from other shards.",
+        _replicas, "cluster",
+    ),
+    "primaries": Shape(
+        "Partition a minority of a cluster's primaries from all other nodes.",
+        _primaries, "cluster", requires=(THREE_SHARDS,),
+    ),
+    "bus": Shape(
+        "Block only the cluster bus of a primary; clients and its replicas can still reach it.",
+        _isolate_primary, "cluster", requires=(SEPARATE_BUS,),
+    ),
+    "log": Shape(
+        "Partition the primary from the transaction log, leaving its other links intact.",
+        lambda hosts, system, rng: grudges.split(hosts[:1], system.azs), "log", 1,
+    ),
+    "acks": Shape(
+        "Block traffic from the transaction log to the primary, but not in the other direction.",
+        lambda hosts, system, rng: grudges.one_way(system.azs, hosts[:1]), "log", 1,
+    ),
+    "az": Shape(
+        "Isolate one replica of the transaction log (an availability zone) from all other "
+        "processes.",
+        _az, "log", 1,
+    ),
+    "azs": Shape(
+        "Partition one transaction log replica from the other log replicas, but not from the "
+        "nodes.",
+        _azs, "log", 1,
+    ),
+}  # fmt: skip
 
 
 def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None:
@@ -127,42 +202,37 @@ def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None
                 )
 
 
-class Grudges(TypedDict):
-    """Arguments of a partition. `kind`: those of `LOG_KINDS` have a grudge among processes, the
-    others among hosts. `grudge`: {name: names whose packets it drops}, on the cluster bus alone if
-    the kind is `bus`."""
-
-    kind: Literal[
-        "one", "primary", "halves", "minority", "ring", "bridge", "one-way", "client", "log",
-        "acks", "az", "azs", "replicas", "primaries", "bus",
-    ]  # fmt: skip
-    grudge: Annotated[dict[str, list[str]], Meta(extra={"check": check_grudge})]
-
-
-class Partition:
+class Partition(Definition):
     """Partition the network in a shape that is chosen at random."""
 
     name = "partition"
-    traits = DRAWN
-    takes = Grudges
-    kind: ClassVar[str | None] = None
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), partitions=True)
+    tags = frozenset({"lasting"})
+    requires = (ANY_LINKS,)
+    parameters = {
+        "kind": Parameter(Literal[tuple(SHAPES)], "the shape, as in `partition-KIND`"),
+        "grudge": Parameter(
+            Annotated[dict[str, list[str]], Meta(extra={"check": check_grudge})],
+            "for each host, process or role, those whose packets it drops",
+        ),
+    }
+    records = ("kind", "primaries", "grudge")
+    measures = ("bytes_held", "by_link")
+    effective_if = "the blocked links held or dropped bytes"
+    kind: ClassVar[str | None] = None  # the fixed shape of a preset
 
-    def available(self, target: Target, env: Environment) -> str | None:
-        kind = self.kind or ""
-        if kind == "bus" and (reason := lacking(target, env, environment=BUS_ALONE)):
-            return reason
-        if kind == "primaries" and len(target.topology().shards) < 3 and isinstance(target, HasBus):
-            return (
-                "isolating a minority of primaries needs at least three shards; pass --option "
-                "shards=3"
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        return Told(grudges.describe(did["grudge"]))
+
+    def check_given(self, given: Arguments) -> None:
+        if given.keys() in ({"kind"}, {"grudge"}):
+            raise UsageError(
+                "set both 'kind' and 'grudge' (the links to block) or neither, or use a "
+                "partition-KIND fault such as partition-primary"
             )
-        return lacking(
-            target, env, environment=LINKS if kind in ("", "client") else CUTS,
-            capability=LOG if kind in LOG_KINDS else CLUSTER if kind in CLUSTER_KINDS else None,
-            nodes=KINDS[kind][0] if kind in KINDS else 2 if kind in CLUSTER_KINDS else 1,
-        )  # fmt: skip
 
-    def draw(self, chance: DrawContext, system: System[Environment, Target]) -> Arguments:
+    def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
         """Draw a grudge that cuts a link in use, and that the target tolerates, whichever node is
         the primary when it is injected. Raises `UsageError` if there is none."""
         kinds = [self.kind] if self.kind is not None else _kinds(chance, system)
@@ -170,7 +240,7 @@ class Partition:
         hosts = _roles(system, victims.draw_shard(chance.rng, topology)[0])
         for _ in range(TRIES):
             kind = chance.rng.choice(kinds)
-            grudge = DRAWS[kind](hosts, system, chance.rng)
+            grudge = SHAPES[kind].draw(hosts, system, chance.rng)
             assumed = [topology.with_primary(node) for node in system.env.nodes]
             if all(_fits(system, kind, grudge, each, chance) for each in assumed):
                 return {"kind": kind, "grudge": grudges.as_json(grudge)}
@@ -180,7 +250,7 @@ class Partition:
             "designed to tolerate; use more nodes or another fault"
         )
 
-    async def inject(self, system: System[Environment, Target], arguments: Arguments) -> Cut:
+    async def inject(self, system: System[Environment, Database], arguments: Arguments) -> Cut:
         topology, kind = system.target.topology(), arguments["kind"]
         grudge = _resolved(system, kind, grudges.from_json(arguments["grudge"]), topology)
         if not grudges.flows(grudge) & _used(system, topology):
@@ -191,11 +261,45 @@ class Partition:
         return cut
 
 
+def _preset(kind: str) -> type[Partition]:
+    """Return the fault `partition-KIND`, a partition with a fixed shape."""
+    shape = SHAPES[kind]
+    enough_nodes = [min_nodes(shape.min_hosts)] if shape.min_hosts > 1 else []
+    fields = {
+        "__doc__": shape.doc,
+        "name": f"partition-{kind}",
+        "kind": kind,
+        "traits": replace(Partition.traits, in_all=False),
+        "requires": (*shape.requires, *GROUP_REQUIRES[shape.group], *enough_nodes),
+    }
+    return type("Partition" + kind.title().replace("-", ""), (Partition,), fields)
+
+
+PartitionOne = _preset("one")
+PartitionPrimary = _preset("primary")
+PartitionHalves = _preset("halves")
+PartitionMinority = _preset("minority")
+PartitionRing = _preset("ring")
+PartitionBridge = _preset("bridge")
+PartitionOneWay = _preset("one-way")
+PartitionClient = _preset("client")
+PartitionReplicas = _preset("replicas")
+PartitionPrimaries = _preset("primaries")
+PartitionBus = _preset("bus")
+PartitionLog = _preset("log")
+PartitionAcks = _preset("acks")
+PartitionAz = _preset("az")
+PartitionAzs = _preset("azs")
+
+
 async def prepared(
     system: System[Any, Any], grudge: Grudge, did: dict[str, Any], lost: Sequence[str] = ()
 ) -> Cut:
-    """Return a cut that is active from the next time on that the system's grudge is applied. `did`:
-    what else to tell of it; `lost`: processes that are to be lost with it. Raises `Skipped`."""
+    """Register a partition, which takes effect when the system's grudge is next applied.
+
+    Raises `Skipped` if the target would not tolerate it together with the active faults and the
+    loss of the processes in `lost`. `did` has further fields to record.
+    """
     if not system.tolerated(lost, grudges.join([*system.grudges.values(), grudge])):
         raise Skipped(
             "together with the active faults, it would exceed the target's fault tolerance"
@@ -206,9 +310,11 @@ async def prepared(
 
 
 class Cut:
+    """An active partition. `before`: the counters of the links when it began."""
+
     def __init__(
         self,
-        system: System[Environment, Target],
+        system: System[Environment, Database],
         number: int,
         grudge: Grudge,
         before: dict[tuple[str, str], dict[str, int]],
@@ -258,18 +364,23 @@ def _names(shard: Shard, *, of_several: bool) -> list[str]:
 
 
 def _kinds(chance: DrawContext, system: System[Any, Any]) -> list[str]:
-    """Return the kinds that can cut a link here; between servers, if the primary moves."""
+    """Return the shapes that can block a link here. If the primary moves in the same cycle, they
+    must block a link between servers."""
     if not system.cuts_nodes:
         return ["client"]
-    count = len(system.hosts)
-    separate = chance.primary_moves and count > 1
-    kinds = [k for k, (least, _) in KINDS.items()
-             if least <= count and not (separate and k == "client")]  # fmt: skip
-    if isinstance(system.target, HasBus):
-        least = {"bus": isinstance(system.env, CanAnnounce),
-                 "primaries": len(system.target.topology().shards) > 2}  # fmt: skip
-        kinds += [kind for kind in CLUSTER_KINDS if least.get(kind, True)]
-    return [*kinds, *LOG_KINDS] if system.azs else kinds
+    hosts = len(system.hosts)
+    possible = {
+        "nodes": True,
+        "clients": not (chance.primary_moves and hosts > 1),
+        "cluster": isinstance(system.target, HasBus),
+        "log": bool(system.azs),
+    }
+    return [
+        kind
+        for kind, shape in SHAPES.items()
+        if possible[shape.group] and shape.min_hosts <= hosts
+        if not any(each.check(system.target, system.env) for each in shape.requires)
+    ]
 
 
 def _used(system: System[Any, Any], topology: Topology) -> set[tuple[str, str]]:
@@ -294,7 +405,7 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
     }
     if kind == "bus":
         return {sink + BUS: frozenset(s + BUS for s in sources) for sink, sources in named.items()}
-    return named if kind in WITHIN_A_HOST else grudges.expand(named, system.env.processes)
+    return named if SHAPES[kind].group == "log" else grudges.expand(named, system.env.processes)
 
 
 def _fits(
@@ -311,125 +422,3 @@ def _fits(
     elif not cut & _used(system, topology):
         return False
     return system.tolerated((), found)
-
-
-class PartitionOne(Partition):
-    """Partition one node from all other nodes."""
-
-    name = "partition-one"
-    kind = "one"
-    traits = NAMED
-
-
-class PartitionPrimary(Partition):
-    """Partition the primary from all other nodes."""
-
-    name = "partition-primary"
-    kind = "primary"
-    traits = NAMED
-
-
-class PartitionHalves(Partition):
-    """Partition the nodes into two halves."""
-
-    name = "partition-halves"
-    kind = "halves"
-    traits = NAMED
-
-
-class PartitionMinority(Partition):
-    """Partition a minority of the nodes from the majority."""
-
-    name = "partition-minority"
-    kind = "minority"
-    traits = NAMED
-
-
-class PartitionRing(Partition):
-    """Partition the nodes so that each node reaches a majority, but no two reach the same
-    majority."""
-
-    name = "partition-ring"
-    kind = "ring"
-    traits = NAMED
-
-
-class PartitionBridge(Partition):
-    """Split the nodes into two groups, with one bridge node that can reach both."""
-
-    name = "partition-bridge"
-    kind = "bridge"
-    traits = NAMED
-
-
-class PartitionOneWay(Partition):
-    """Block traffic between the primary and the other nodes in one direction only."""
-
-    name = "partition-one-way"
-    kind = "one-way"
-    traits = NAMED
-
-
-class PartitionClient(Partition):
-    """Partition some client hosts from the primary."""
-
-    name = "partition-client"
-    kind = "client"
-    traits = NAMED
-
-
-class PartitionReplicas(Partition):
-    """Partition the primary of a cluster shard from its replicas, but not from other shards."""
-
-    name = "partition-replicas"
-    kind = "replicas"
-    traits = NAMED
-
-
-class PartitionPrimaries(Partition):
-    """Partition a minority of a cluster's primaries from all other nodes."""
-
-    name = "partition-primaries"
-    kind = "primaries"
-    traits = NAMED
-
-
-class PartitionBus(Partition):
-    """Block only the cluster bus of a primary; clients and its replicas can still reach it."""
-
-    name = "partition-bus"
-    kind = "bus"
-    traits = NAMED
-
-
-class PartitionLog(Partition):
-    """Partition the primary from the transaction log, leaving its other links intact."""
-
-    name = "partition-log"
-    kind = "log"
-    traits = NAMED
-
-
-class PartitionAcks(Partition):
-    """Block traffic from the transaction log to the primary, but not in the other direction."""
-
-    name = "partition-acks"
-    kind = "acks"
-    traits = NAMED
-
-
-class PartitionAzs(Partition):
-    """Partition one transaction log replica from the other log replicas, but not from the nodes."""
-
-    name = "partition-azs"
-    kind = "azs"
-    traits = NAMED
-
-
-class PartitionAz(Partition):
-    """Isolate one replica of the transaction log (an availability zone) from all other
-    processes."""
-
-    name = "partition-az"
-    kind = "az"
-    traits = NAMED

@@ -2,7 +2,8 @@
 
 A fault is a class without arguments, registered as an entry point in the group `harness.faults`,
 or given as `module:Class`. It is stateless: every injection returns an object of its own, so that
-faults can overlap, also several of one kind.
+faults can overlap, also several of one kind. The built-in faults implement this protocol by
+subclassing `harness.nemesis.definition.Definition`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol, get_args, runtime_checkable
 
-from harness.db import Disturbance, Target
+from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment
 from harness.nemesis.system import System
 
@@ -33,15 +34,22 @@ class Layer(IntEnum):
 
 @dataclass(frozen=True, kw_only=True)
 class Traits:
-    """Properties of a kind of fault.
+    """How the planner combines a fault with others.
 
-    `disturbs`: what it acts on; it can't cause a violation on a target that depends on none of it.
-    `in_all`: whether `--nemesis all` includes it; `often`: and draws it twice as often as others.
-    `stops_everything`: no process runs while it lasts. `moves_primary`: it makes another node the
-    primary. `ends_processes`: processes lose what they hold in memory. `moves_slots`: while it
-    lasts, other shards get keys. `widens`: it makes others meet more of what is under way, so a
-    hunt often adds it to them. `preloads`: real processes must load a library for it, so there
-    `all` leaves it out.
+    Attributes:
+        layer: The fault's position in a cycle.
+        disturbs: What the fault acts on. It cannot cause a violation on a target that depends on
+            none of these.
+        in_all: Whether `--nemesis all` includes the fault.
+        often: Whether `--nemesis all` selects the fault twice as often as others.
+        stops_everything: No process runs while the fault is active.
+        moves_primary: The fault makes another node the primary.
+        ends_processes: Processes lose the contents of their memory.
+        moves_slots: Keys migrate to other shards while the fault is active.
+        widens: The fault keeps work in flight for longer, so a hunt often adds it to other faults.
+        preloads: Real processes must preload a library, so `all` omits the fault on real servers.
+        partitions: The fault partitions the network so far that a second such fault would usually
+            exceed the target's fault tolerance. A hunt does not combine two of these.
     """
 
     layer: Layer
@@ -54,6 +62,7 @@ class Traits:
     moves_slots: bool = False
     widens: bool = False
     preloads: bool = False
+    partitions: bool = False
 
     @property
     def known_to_disturb(self) -> frozenset[Disturbance]:
@@ -119,16 +128,21 @@ class DrawContext:
 UNDO_TIMEOUT_S = 10.0
 
 
+async def roll_back(injected: Injected) -> None:
+    """Undo a partly injected fault, as far as possible."""
+    with contextlib.suppress(Exception):
+        async with asyncio.timeout(UNDO_TIMEOUT_S):
+            await injected.heal()
+
+
 @contextlib.asynccontextmanager
 async def rolled_back_on_failure(injected: Injected) -> AsyncIterator[None]:
-    """Undo a partly injected fault if the rest of its injection fails or takes too long: it counts
-    as not injected then, so the nemesis will not heal it."""
+    """Undo a partly injected fault if the rest of its injection fails or times out. The fault then
+    counts as not injected, so the nemesis will not heal it."""
     try:
         yield
     except BaseException:
-        with contextlib.suppress(Exception):
-            async with asyncio.timeout(UNDO_TIMEOUT_S):
-                await injected.heal()
+        await roll_back(injected)
         raise
 
 
@@ -140,7 +154,7 @@ class Fault(Protocol):
     traits: Traits
     takes: type[Any]
 
-    def available(self, target: Target, env: Environment) -> str | None:
+    def available(self, target: Database, env: Environment) -> str | None:
         """Return why it is not available for this target in this environment, None if it is."""
         ...
 
@@ -157,6 +171,6 @@ class Fault(Protocol):
 class Lasting(Fault, Protocol):
     """A fault whose injection takes a while."""
 
-    def injection_ms(self, arguments: Arguments, target: Target, /) -> int:
+    def injection_ms(self, arguments: Arguments, target: Database, /) -> int:
         """Return about how long, in ms: no other fault of a plan begins meanwhile."""
         ...

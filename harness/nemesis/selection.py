@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from harness.db import Target
+from harness.db import Database
 from harness.environments.protocol import Environment, Preloads
 from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
@@ -16,7 +16,7 @@ def in_order(faults: Iterable[Fault]) -> list[Fault]:
     return sorted(faults, key=lambda f: f.traits.layer)
 
 
-def possible(text: str, faults: Sequence[Fault], target: Target, env: Environment) -> list[Fault]:
+def possible(text: str, faults: Sequence[Fault], target: Database, env: Environment) -> list[Fault]:
     """Return the faults that a target and an environment allow, of those that `--nemesis` names.
     Raises `UsageError` if one that is named alone is not among them, or if none is."""
     if text == ALL:

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from harness.db import Target
+from harness.db import Database
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Grudge, Network
 from harness.nemesis.grudges import flows, join
 
 E_co = TypeVar("E_co", bound=Environment, covariant=True)
-T_co = TypeVar("T_co", bound=Target, covariant=True)
+T_co = TypeVar("T_co", bound=Database, covariant=True)
 
 
 @dataclass
@@ -72,6 +72,9 @@ class System(Generic[E_co, T_co]):
     def up(self) -> list[str]:
         """The nodes that no fault has killed or paused."""
         return [n for n in self.env.nodes if n not in self.down | self.paused]
+
+    def ms_since(self, began_ns: int) -> int:
+        return round((self.env.now() - began_ns) / 1e6)
 
     def on(self, host: str) -> list[str]:
         """Return the processes of a host."""

@@ -10,15 +10,16 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Mapping
-from typing import Any, TypedDict, get_args
+from typing import Any, get_args
 
-from harness.db import Disturbance, Target
+from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment, Guarded
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.addresses import is_socket
+from harness.nemesis.availability import Requirement
+from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import (
     Arguments,
-    DrawContext,
     Effect,
     Layer,
     Skipped,
@@ -48,11 +49,13 @@ def parse_command(name: str, text: str) -> dict[str, str]:
     return parts
 
 
-class Nothing(TypedDict):
-    """No arguments."""
+def _check_real(target: Database, env: Environment) -> str | None:
+    if env.simulated:
+        return "commands from --fault-command need real servers, and cannot run in a simulation"
+    return None
 
 
-class UserCommand:
+class UserCommand(Definition):
     """A fault that commands of the user begin and heal, run by `sh` on this machine.
 
     A third command, the probe, measures it: it succeeds while the fault is in effect. Commands find
@@ -60,7 +63,10 @@ class UserCommand:
     HARNESS_PRIMARY, and `begin`, `heal` or `probe` in HARNESS_STEP.
     """
 
-    takes = Nothing
+    requires = (Requirement("real servers", _check_real),)
+    records = ("command", "said")
+    measures = ("probe",)
+    effective_if = "the probe command succeeded"
     traits = Traits(
         layer=Layer.PROCESSES,
         disturbs=frozenset(get_args(Disturbance)),
@@ -71,16 +77,6 @@ class UserCommand:
     def __init__(self, name: str, text: str) -> None:
         self.name = name
         self._commands = parse_command(name, text)
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return (
-            "commands from --fault-command need real servers, and cannot run in a simulation"
-            if env.simulated
-            else None
-        )
-
-    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
-        return {}
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Commanded:
         variables = _variables(system)

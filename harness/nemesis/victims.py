@@ -40,6 +40,12 @@ def draw_primary(chance: DrawContext, system: System[Any, Any]) -> str:
     return f"primary{draw_shard(chance.rng, system.target.topology())[1]}"
 
 
+def draw_replica(chance: DrawContext, system: System[Any, Any]) -> str:
+    """Draw a replica of a shard."""
+    shard, suffix = draw_shard(chance.rng, system.target.topology())
+    return f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}"
+
+
 def draw_node(chance: DrawContext, system: System[Any, Any]) -> str:
     """Draw a node, the primary of a shard at least half of the time. If the primary moves in the
     same cycle: always the primary, or never if the primary itself performs the hand-over."""

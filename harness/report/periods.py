@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
+from harness.history.faults import has_tag
 from harness.history.recorded import Recorded
-
-DOWN: Final = frozenset({"kill", "power", "power-all"})  # faults that end processes for a time
 
 
 def down(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
     """Return when the process of each node was down, in order of time."""
     found: dict[str, list[tuple[int, int]]] = {}
     for began, healed in recorded.events.faults():
-        if began.happened and began.what.fault in DOWN:
+        if began.happened and has_tag(began.what.fault, "down"):
             until = recorded.ended_at if healed is None else healed.ended or healed.time
             its = began.what.did
             for node in its.get("nodes") or [its.get("node")]:

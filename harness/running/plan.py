@@ -25,7 +25,8 @@ from harness.history.files import read_history
 from harness.history.migrations import check_known, upgraded
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import to_utf8
-from harness.nemesis.partition import Grudges, Partition
+from harness.nemesis.definition import Definition
+from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Lasting, Layer
 from harness.nemesis.selection import in_order, possible
 from harness.nemesis.system import System
@@ -332,12 +333,9 @@ def completed(
     if names - optional - set(given):
         drawn = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
         whole = {name: its for name, its in drawn.items() if name not in optional} | given
-    if fault.takes is Grudges and len(given) == 1:
-        raise UsageError(
-            f"{where}: set both 'kind' and 'grudge' (the links to block) or neither, or use a "
-            "partition-KIND fault such as partition-primary"
-        )
     try:
+        if isinstance(fault, Definition):
+            fault.check_given(given)
         msgspec.convert(whole, fault.takes)
         for name, hint in get_type_hints(fault.takes, include_extras=True).items():
             for meta in getattr(hint, "__metadata__", ()):

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.compat.adapters import chosen as chosen_by_name
+from harness.db import Features
 from harness.environments.external import ExternalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import EnvironmentFailed, UsageError
@@ -169,11 +170,7 @@ class FakeEnv:
 
 class Plain:
     name = "plain"
-    promises: frozenset[str] = frozenset()
-    depends_on = frozenset({"links", "processes", "disks", "roles"})
-    alarms: tuple = ()
-    damage: tuple = ()
-    clock_error_ms = 10
+    features = Features()
 
     def __init__(self, nodes: int = 3) -> None:
         self.nodes = [f"n{i + 1}" for i in range(nodes)]
@@ -210,7 +207,6 @@ class Plain:
 
 class WithFailover(Plain):
     name = "redis"
-    hands_over = False
 
     async def promote(self, node):
         return {"old": self.leads, "new": node}
@@ -490,7 +486,7 @@ def test_a_fault_that_fails_half_way_leaves_nothing_behind(name: str, method: st
 
 def test_a_pause_that_takes_too_long_ends_with_the_node_running() -> None:
     class Leased(WithFailover):
-        lease_ms = 1000
+        features = Features(lease_ms=1000)
 
     async def main() -> None:
         s = System(FakeEnv(), Leased())

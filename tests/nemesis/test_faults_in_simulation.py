@@ -10,7 +10,7 @@ from harness import pipeline
 from harness.environments.processes import Processes
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
 from harness.history.record import Plan, PlannedFault
-from harness.nemesis.damage import PLACES
+from harness.nemesis.disk import PLACES
 from harness.pipeline import Judged
 from harness.results import Run
 from harness.simulation.disk import SimulatedDisk

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from harness.db import Features
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, operations
 from harness.history.recorded import Recorded
-from harness.nemesis.pause import Pause
-from harness.nemesis.pause_and_kill import PauseAndKill
-from harness.nemesis.pause_lease import PauseAtLease
+from harness.nemesis.compound import PauseAndKill
+from harness.nemesis.process import Pause, PauseAtLease
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 from tests.support.claims import record
@@ -112,7 +112,10 @@ def test_paused_nodes_are_probed(fault: Any, arguments: Any, node: str, stops: b
         env = Launchers(stops=stops)
         topology = Topology((Shard(nodes=env.nodes, primary="n1"),))
         target = SimpleNamespace(
-            topology=lambda: topology, lease_ms=2, restart=env.resume, tolerates=lambda *_: True
+            topology=lambda: topology,
+            features=Features(lease_ms=2, ping_request=b"ping"),
+            restart=env.resume,
+            tolerates=lambda *_: True,
         )
         env.processes = {name: name for name in env.nodes}  # type: ignore[attr-defined]
         async with await asyncio.start_server(env.serve, "127.0.0.1", 0) as server:

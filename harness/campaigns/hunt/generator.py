@@ -26,10 +26,7 @@ from harness.campaigns.hunt.guidance import Corpus
 from harness.errors import UsageError
 from harness.hunting import Hunting, Pace, Trial, hunting_of
 from harness.nemesis import catalogue
-from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Fault
-from harness.nemesis.turn import PartitionTurn
-from harness.nemesis.wipe_behind import WipeBehind
 from harness.registry import load, names
 from harness.running.assembly import assemble
 from harness.running.plan import BRISK, incompatible
@@ -94,9 +91,7 @@ SETTING_PERCENT = 7  # changes any one setting.
 MAX_ATTEMPTS = 300  # to generate a spec that the planner accepts
 # Fixing any other field may invalidate the bounds of a scenario.
 BOUND_PRESERVING = frozenset({"target", "environment", "bug"})
-NOWHERE = Path("/nonexistent")  # the folder of runs that are only planned
-_PARTITIONS = (Partition, PartitionTurn, WipeBehind)
-
+NOWHERE = Path("/nonexistent")
 Fields = dict[str, Any]  # fields of a `Spec`, and `cycles`
 
 
@@ -380,9 +375,7 @@ def _paced_time_limit(
 def _conflict(one: Fault, other: Fault) -> bool:
     """Return whether two faults must not be combined. Two partitions usually exceed what the target
     tolerates, so one would be skipped and the run would prove nothing."""
-    return incompatible(one, other) or (
-        isinstance(one, _PARTITIONS) and isinstance(other, _PARTITIONS)
-    )
+    return incompatible(one, other) or (one.traits.partitions and other.traits.partitions)
 
 
 def _trial_setup(trial: Trial) -> Fields:

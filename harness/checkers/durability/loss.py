@@ -12,13 +12,12 @@ from harness.checkers.durability.ledger import Effect, Ledger, Traced, Write
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
+from harness.history.faults import has_tag
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.violations import TYPES
 
-# Faults that restart all the nodes that they name.
-RESTARTS: Final = frozenset({"kill", "restart", "power", "power-all"})
 LATE_NS: Final = 100_000_000  # how late a history may record a new primary
 
 
@@ -136,7 +135,7 @@ class _Terms:
         self._retained = retained
         self._restarts: dict[str | None, list[int]] = {}  # when faults had stopped a node
         for began, _ in recorded.events.faults():
-            if began.ended is not None and began.what.fault in RESTARTS:
+            if began.ended is not None and has_tag(began.what.fault, "restarts"):
                 for node in began.what.did.get("nodes") or [began.what.did.get("node")]:
                     self._restarts.setdefault(node, []).append(began.ended)
         self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: since when, which node

@@ -16,6 +16,7 @@ from harness.checkers.datatypes.expiry import ClockErrors, deadline_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
+from harness.history.faults import Tag, has_tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
@@ -25,10 +26,6 @@ TURN = TYPES["waiter-overtaken"]
 VAIN = TYPES["waiter-not-woken"]
 MISSED = TYPES["next-element-missed"]
 OLD = TYPES["next-element-old"]
-# Faults in which commands that did not begin yet wait, too: Redis and Valkey pause all writes
-# while they hand over a shard, or slots.
-HELD_BACK = frozenset({"client-pause"})
-HANDED_OVER = frozenset({"server-failover", "failover", "upgrade", "move-slots", "move-and-kill"})
 
 
 class Look(NamedTuple):
@@ -43,10 +40,12 @@ class Look(NamedTuple):
 def looks_of(recorded: Recorded) -> list[Look]:
     """Return the answers to `waiting`, in order. While a server holds commands back, it also names
     clients whose command it has not begun, each by the name of its last pop."""
-    faults = HELD_BACK if recorded.fenced else HELD_BACK | HANDED_OVER
+    # Redis and Valkey also pause all writes while they hand over a shard or slots.
+    tags: list[Tag] = ["holds-writes"] if recorded.fenced else ["holds-writes", "hands-over"]
     held = [(began.time, recorded.ended_at if healed is None else healed.ended or healed.time)
             for began, healed in recorded.events.faults()
-            if began.what.fault in faults and began.what.skipped is None]  # fmt: skip
+            if any(has_tag(began.what.fault, tag) for tag in tags)
+            if began.what.skipped is None]  # fmt: skip
     answered = {p.invoke.index: p.done.index for p in recorded.pairs
                 if p.done is not None and p.type != "info"}  # fmt: skip
     return [

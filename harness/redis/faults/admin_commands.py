@@ -1,9 +1,8 @@
-"""Faults that servers bring about themselves when an operator tells them to.
+"""Faults that are injected with administrative commands.
 
-They need nothing but a connection to the servers, so they work on servers that nobody else may
-touch. Such servers go on after the run. So what lasts ends by itself, also if the harness is
-killed: a pause and a sleep have a length, and a setting is given back by the guard, a process that
-outlives the harness.
+They need only a connection, so they work on servers that the harness did not start. Such servers
+outlive the run, so every fault must end even if the harness is killed: a pause and a sleep have a
+duration, and the guard, a process that outlives the harness, restores a changed setting.
 """
 
 from __future__ import annotations
@@ -11,21 +10,31 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal, TypedDict
+from dataclasses import replace
+from typing import Any, Literal
 
 import redis.exceptions as rx
-from msgspec import Meta
 
-from harness.db import HandsOver, Target
+from harness.db import Database, HandsOver
 from harness.environments.protocol import CanStart, Environment, Guarded
 from harness.errors import EnvironmentFailed
+from harness.history.sentences import Told
 from harness.host import Address
 from harness.inputs.search_path import python_command
 from harness.nemesis import victims
-from harness.nemesis.availability import lacking
+from harness.nemesis.availability import Requirement, min_nodes, target_has
+from harness.nemesis.definition import (
+    ANY_NODE,
+    Definition,
+    Done,
+    Injection,
+    Parameter,
+    integer,
+    one_of,
+)
+from harness.nemesis.process import STALLING
 from harness.nemesis.protocol import (
     Arguments,
-    DrawContext,
     Effect,
     Layer,
     NoPrimary,
@@ -33,14 +42,18 @@ from harness.nemesis.protocol import (
     Traits,
     rolled_back_on_failure,
 )
-from harness.nemesis.restart import Done
+from harness.nemesis.role import NEW_PRIMARY
 from harness.nemesis.system import System
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.tls import tls_arguments
 from harness.redis.database import TakesCommands
 from harness.topology import Shard
 
-ASKED = (TakesCommands, "does not accept administrative commands from the harness")
+ADMIN_COMMANDS = target_has(
+    TakesCommands,
+    "administrative commands",
+    "does not accept administrative commands from the harness",
+)
 FAILOVER_S = 10.0  # for a hand-over, or a vote
 HELLO_S = 3.0  # Sentinels greet each other every 2 s
 HELLO = "__sentinel__:hello"
@@ -48,13 +61,16 @@ PAUSE_MS = 20_000  # after which a server goes on, whatever became of the harnes
 PROBE_S = 0.3  # a write that takes longer is held back
 
 
-class FailoverArguments(TypedDict):
-    """Arguments of `server-failover`. `to`: the replica to promote, as a role or by name."""
+def _check_hands_over(target: Database, env: Environment) -> str | None:
+    if isinstance(env, CanStart) and not isinstance(target, HandsOver):
+        return (
+            f"target {target.name} has no server-side failover command; use the failover fault "
+            "instead"
+        )
+    return None
 
-    to: victims.Name
 
-
-class ServerFailover:
+class ServerFailover(Definition):
     """Trigger the servers' own failover with SENTINEL FAILOVER, CLUSTER FAILOVER or FAILOVER. The
     first is for Sentinel, the second for Redis Cluster, and the third for plain replication (Redis
     6.2 and later)."""
@@ -63,19 +79,20 @@ class ServerFailover:
     traits = Traits(
         layer=Layer.ROLES, disturbs=frozenset({"roles"}), in_all=False, moves_primary=True
     )
-    takes = FailoverArguments
+    tags = frozenset({"hands-over"})
+    requires = (Requirement("a failover command", _check_hands_over), ADMIN_COMMANDS, min_nodes(2))
+    parameters = {"to": NEW_PRIMARY}
+    records = ("how", "old", "asked_for")
+    measures = ("new", "took_ms")
+    effective_if = "clients have another primary"
 
-    def available(self, target: Target, env: Environment) -> str | None:
-        if isinstance(env, CanStart) and not isinstance(target, HandsOver):
-            return (
-                f"target {target.name} has no server-side failover command; use the failover "
-                "fault instead"
-            )
-        return lacking(target, env, capability=ASKED, nodes=2)
-
-    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
-        shard, suffix = victims.draw_shard(chance.rng, system.target.topology())
-        return {"to": f"replica {chance.rng.randint(1, max(1, len(shard.nodes) - 1))}{suffix}"}
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        how, old, new = did["how"], did.get("old"), did.get("asked_for")
+        return Told(
+            f"a planned failover{f' from {old}' if old else ''} was requested",
+            f"to {new} ({how})" if new else how,
+        )
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
@@ -94,7 +111,7 @@ class ServerFailover:
         began = system.env.now()
         how = await self._ask(system, shard.primary, new)
         found = await _another_primary(system, shard)
-        took_ms = round((system.env.now() - began) / 1e6)
+        took_ms = system.ms_since(began)
         did = {"how": how, "old": shard.primary, "asked_for": new}
         return Done(did, Effect(found is not None, {"new": found, "took_ms": took_ms}))
 
@@ -106,7 +123,7 @@ class ServerFailover:
             did = await system.target.hand_over(new)
         except EnvironmentFailed as e:
             raise _refusal(e) from e
-        took_ms = round((system.env.now() - began) / 1e6)
+        took_ms = system.ms_since(began)
         return Done({"how": "FAILOVER", **did}, Effect(True, {"new": new, "took_ms": took_ms}))
 
     @staticmethod
@@ -194,66 +211,57 @@ async def _another_primary(system: System[Environment, TakesCommands], before: S
     return None
 
 
-class ClientPause:
+class ClientPause(Definition):
     """Suspend a server's writes with CLIENT PAUSE WRITE until the fault is healed, or for 20 s."""
 
     name = "client-pause"
-    traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
-    takes = victims.Victim
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, capability=ASKED)
-
-    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
-        return {"victim": victims.draw_node(chance, system)}
+    traits = replace(STALLING, in_all=False)
+    tags = frozenset({"lasting", "holds-writes"})
+    requires = (ADMIN_COMMANDS,)
+    parameters = {"victim": ANY_NODE}
+    records = measures = ("node",)
+    effective_if = "a write was delayed"
+    sentence = "{node} paused all client writes"
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> ClientsPaused:
+    ) -> Injection:
         node = victims.resolve(arguments["victim"], system)
-        paused = ClientsPaused(system, node)
+
+        async def heal() -> Effect:
+            try:  # PUBLISH is paused like a write, but changes no data
+                await system.target.ask(node, "PUBLISH", "harness", "probe", timeout_s=PROBE_S)
+                held = False
+            except EnvironmentFailed:
+                held = True
+            await system.target.ask(node, "CLIENT", "UNPAUSE")
+            return Effect(held, {"node": node})
+
+        paused = Injection({"node": node}, heal)
         async with rolled_back_on_failure(paused):
             await asked(system, node, "CLIENT", "PAUSE", PAUSE_MS, "WRITE")
         return paused
 
 
-class ClientsPaused:
-    def __init__(self, system: System[Environment, TakesCommands], node: str) -> None:
-        self.did = {"node": node}
-        self._system = system
-        self._node = node
-
-    async def heal(self) -> Effect:
-        ask = self._system.target.ask
-        try:  # a message to nobody is held back as a write is
-            await ask(self._node, "PUBLISH", "harness", "probe", timeout_s=PROBE_S)
-            held = False
-        except EnvironmentFailed:
-            held = True
-        await ask(self._node, "CLIENT", "UNPAUSE")
-        return Effect(held, {"node": self._node})
-
-
-class Sleep(victims.Victim):
-    ms: Annotated[int, Meta(ge=1, le=20_000)]
-
-
-class DebugSleep:
+class DebugSleep(Definition):
     """Block a server for a while with DEBUG SLEEP, as if it were swapped out."""
 
     name = "debug-sleep"
-    traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), in_all=False)
-    takes = Sleep
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, capability=ASKED)
-
-    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
-        ms = chance.rng.randint(500, max(501, chance.scaled(3000)))
-        return {"victim": victims.draw_node(chance, system), "ms": ms}
-
-    def injection_ms(self, arguments: Arguments, target: Target) -> int:
-        return int(arguments["ms"])
+    traits = replace(STALLING, in_all=False)
+    requires = (ADMIN_COMMANDS,)
+    parameters = {
+        "ms": Parameter(
+            integer(1, 20_000),
+            "the duration; 0.5 to 3 s",
+            lambda chance, system: chance.rng.randint(500, max(501, chance.scaled(3000))),
+        ),
+        "victim": ANY_NODE,
+    }
+    waits = ("ms",)
+    records = ("node", "ms")
+    measures = ("took_ms",)
+    effective_if = "the command took at least `ms`"
+    sentence = "{node} was blocked by DEBUG SLEEP for {ms:duration}"
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
@@ -261,7 +269,7 @@ class DebugSleep:
         node, ms = victims.resolve(arguments["victim"], system), arguments["ms"]
         began = system.env.now()
         await asked(system, node, "DEBUG", "SLEEP", ms / 1000, timeout_s=ms / 1000 + 5)
-        took_ms = round((system.env.now() - began) / 1e6)
+        took_ms = system.ms_since(began)
         return Done({"node": node, "ms": ms}, Effect(took_ms >= ms, {"took_ms": took_ms}))
 
 
@@ -273,78 +281,69 @@ SETTINGS: Mapping[str, str] = {
 }
 
 
-class Setting(victims.Victim):
-    setting: Literal["min-replicas-to-write", "client-output-buffer-limit", "appendfsync"]
-
-
-class ConfigSet:
+class ConfigSet(Definition):
     """Use CONFIG SET to make a server reject writes, disconnect its replicas or delay fsync.
     Healing restores the previous value."""
 
     name = "config-set"
     traits = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes", "links"}), in_all=False)
-    takes = Setting
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, capability=ASKED)
-
-    def draw(self, chance: DrawContext, system: System[Environment, TakesCommands]) -> Arguments:
-        setting = chance.rng.choice(sorted(SETTINGS))
-        return {"victim": victims.draw_node(chance, system), "setting": setting}
+    requires = (ADMIN_COMMANDS,)
+    parameters = {
+        "setting": Parameter(
+            Literal[tuple(SETTINGS)],
+            "one of " + ", ".join(f"`{setting}`" for setting in SETTINGS),
+            one_of(*sorted(SETTINGS)),
+        ),
+        "victim": ANY_NODE,
+    }
+    records = ("node", "setting", "to", "from")
+    measures = ("node", "was")
+    effective_if = "the setting still had another value"
+    sentence, detail = "{setting} of {node} was set to {to}", "from {from}"
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> Configured:
+    ) -> Injection:
         node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
         found = await asked(system, node, "CONFIG", "GET", setting)
         if len(found) != 2:
             raise Skipped(f"the server has no configuration parameter {setting!r}")
-        configured = Configured(system, node, setting, str(found[1]))
-        if configured.key in system.borrowed:
+        env, before, key = system.env, str(found[1]), f"config-set {node} {setting}"
+        if key in system.borrowed:
             raise Skipped(f"another active fault has already changed {setting} on {node}")
-        system.borrowed.add(configured.key)
+        system.borrowed.add(key)
+        # Servers that the harness started end with the run, and need no guard.
+        guard = env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
+
+        async def heal() -> Effect:
+            _, now = await system.target.ask(node, "CONFIG", "GET", setting)
+            if str(now) != before:
+                await system.target.ask(node, "CONFIG", "SET", setting, before)
+            if guard is not None:
+                await guard.withdraw(key)
+            system.borrowed.discard(key)
+            return Effect(str(now) != before, {"node": node, "was": str(now)})
+
+        did = {"node": node, "setting": setting, "to": SETTINGS[setting], "from": before}
+        configured = Injection(did, heal)
         async with rolled_back_on_failure(configured):
-            await configured.guard()
+            if guard is not None:
+                await guard.register(key, _restore_command(system, node, setting, before))
             await asked(system, node, "CONFIG", "SET", setting, SETTINGS[setting])
         return configured
 
 
-class Configured:
-    def __init__(
-        self, system: System[Environment, TakesCommands], node: str, setting: str, before: str
-    ) -> None:
-        self.did = {"node": node, "setting": setting, "to": SETTINGS[setting], "from": before}
-        self._system = system
-        self._node = node
-        self._setting = setting
-        self._before = before
-
-    @property
-    def key(self) -> str:
-        return f"config-set {self._node} {self._setting}"
-
-    async def guard(self) -> None:
-        """Have the setting given back even if the harness is killed."""
-        env, credentials = self._system.env, self._system.target.options.credentials
-        if not isinstance(env, Guarded) or isinstance(env, CanStart):
-            return  # servers of the run end with it
-        host, port = env.control_address(self._node)
-        what = {
-            "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
-            **tls_arguments(credentials), "setting": self._setting, "value": self._before,
-        }  # fmt: skip
-        argv = python_command("harness.redis.faults.restore_config", json.dumps(what))
-        await env.guard.register(self.key, argv)
-
-    async def heal(self) -> Effect:
-        ask = self._system.target.ask
-        _, now = await ask(self._node, "CONFIG", "GET", self._setting)
-        if str(now) != self._before:
-            await ask(self._node, "CONFIG", "SET", self._setting, self._before)
-        if isinstance(self._system.env, Guarded) and not isinstance(self._system.env, CanStart):
-            await self._system.env.guard.withdraw(self.key)
-        self._system.borrowed.discard(self.key)
-        return Effect(str(now) != self._before, {"node": self._node, "was": str(now)})
+def _restore_command(
+    system: System[Environment, TakesCommands], node: str, setting: str, value: str
+) -> list[str]:
+    """Return the command line with which the guard restores a setting."""
+    credentials = system.target.options.credentials
+    host, port = system.env.control_address(node)
+    request = {
+        "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
+        **tls_arguments(credentials), "setting": setting, "value": value,
+    }  # fmt: skip
+    return python_command("harness.redis.faults.restore_config", json.dumps(request))
 
 
 async def asked(

@@ -1,7 +1,7 @@
-"""What servers do in a child process, drawn out so that the next fault meets it under way.
+"""Slow background saves, so that the next fault hits a server while its child process is running.
 
-A server's own setting for its tests makes the child wait after each key. The child has its copy of
-the setting, so the server gets the usual one back at once.
+Redis has a debugging setting that makes the child sleep after each key. The child keeps its own
+copy of the setting, so the server's value is restored right after the fork.
 """
 
 from __future__ import annotations
@@ -10,47 +10,45 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator
-from typing import Annotated
 
-from msgspec import Meta
-
-from harness.db import Target
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
-from harness.nemesis.availability import lacking
-from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Skipped, Traits
-from harness.nemesis.restart import Done
+from harness.nemesis.availability import STARTS, min_nodes
+from harness.nemesis.definition import (
+    ANY_NODE,
+    PRIMARY,
+    Definition,
+    Done,
+    Parameter,
+    integer,
+    uniform,
+)
+from harness.nemesis.protocol import Arguments, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
-from harness.nemesis.upgrade import STARTS
 from harness.redis.database import TakesCommands
-from harness.redis.faults.admin_commands import ASKED, asked
+from harness.redis.faults.admin_commands import ADMIN_COMMANDS, asked
 
 DELAY = "rdb-key-save-delay"
-LASTS_MS = (500, 3000)
 KEY_US = 100_000  # at most, as keys may come between the count and the fork
 BEGINS_NS = 3 * 10**9  # until a replica is back: it tries once a second
 Asking = System[Environment, TakesCommands]
+DURATION = Parameter(
+    integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
+)
 
 
-class Drawn(victims.Victim):
-    """`ms`: about how long the child takes."""
-
-    ms: Annotated[int, Meta(ge=0, le=20_000)]
-
-
-class Rewrite:
+class Rewrite(Definition):
     """Make a node slowly rewrite its append-only file (BGREWRITEAOF) while other faults occur."""
 
     name = "rewrite"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, widens=True)
-    takes = Drawn
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, environment=STARTS, capability=ASKED)
-
-    def draw(self, chance: DrawContext, system: Asking) -> Arguments:
-        return {"victim": victims.draw_node(chance, system), "ms": chance.rng.randint(*LASTS_MS)}
+    requires = (STARTS, ADMIN_COMMANDS)
+    parameters = {"victim": ANY_NODE, "ms": DURATION}
+    records = ("node", "ms")
+    measures = ("node",)
+    effective_if = "a rewrite began"
+    sentence = "{node} rewrote its append-only file"
 
     async def inject(self, system: Asking, arguments: Arguments) -> Done:
         node = victims.resolve(arguments["victim"], system)
@@ -59,19 +57,18 @@ class Rewrite:
         return Done({"node": node, "ms": arguments["ms"]}, Effect(began, {"node": node}))
 
 
-class Resync:
+class Resync(Definition):
     """Force a primary's replicas into a slow full resynchronization while other faults occur. The
     servers' configuration determines whether it is disk-based, diskless or dual-channel."""
 
     name = "resync"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
-    takes = Drawn
-
-    def available(self, target: Target, env: Environment) -> str | None:
-        return lacking(target, env, environment=STARTS, capability=ASKED, nodes=2)
-
-    def draw(self, chance: DrawContext, system: Asking) -> Arguments:
-        return {"victim": victims.draw_primary(chance, system), "ms": chance.rng.randint(*LASTS_MS)}
+    requires = (STARTS, ADMIN_COMMANDS, min_nodes(2))
+    parameters = {"victim": PRIMARY, "ms": DURATION}
+    records = ("node", "ms")
+    measures = ("node", "full_syncs")
+    effective_if = "a full synchronization began"
+    sentence = "the replicas of {node} were forced to resynchronize"
 
     async def inject(self, system: Asking, arguments: Arguments) -> Done:
         node = victims.resolve(arguments["victim"], system)

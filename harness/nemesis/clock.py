@@ -1,0 +1,275 @@
+"""Faults that make the clocks of a host jump, drift or stand still."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+from harness.db import Database
+from harness.environments.protocol import CanPause, CanSkewClocks, Environment
+from harness.errors import EnvironmentFailed
+from harness.history.sentences import Told, lasting
+from harness.nemesis import victims
+from harness.nemesis.availability import PAUSES, environment_can
+from harness.nemesis.definition import ANY_NODE, Definition, Injection, Parameter, integer
+from harness.nemesis.process import PauseProbe
+from harness.nemesis.protocol import (
+    Arguments,
+    DrawContext,
+    Effect,
+    Layer,
+    Skipped,
+    Traits,
+    rolled_back_on_failure,
+)
+from harness.nemesis.system import System
+
+CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
+NOTICEABLE_NS = 1_000_000
+MAX_PPM = 900_000
+STILL_PPM = -999_999  # a simulated clock must advance
+MAX_FREEZE_MS = 20_000
+DEFAULT_FAILOVER_MS = 2000
+
+
+class ClockJump(Definition):
+    """Move a node's wall clock forward or back by between 30 ms and one minute."""
+
+    name = "clock-jump"
+    traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"wall-clock"}), preloads=True)
+    tags = frozenset({"clock"})
+    requires = (CLOCKS,)
+    parameters = {
+        "victim": ANY_NODE,
+        "ms": Parameter(integer(-(10**12), 10**12), "30 ms to a minute; negative for a jump back"),
+    }
+    records = ("node", "clock_ms")
+    measures = ("node", "ahead_ms")
+    effective_if = "the clock jumped by 1 ms or more"
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        ms = did["clock_ms"] if "clock_ms" in did else did["ms"]  # `ms` in old runs
+        direction = "ahead" if ms > 0 else "back"
+        return Told(f"the clock of {did['node']} jumped {lasting(abs(ms))} {direction}")
+
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        ms = max(1, chance.scaled(60_000) >> chance.rng.randrange(12))
+        return {**super().draw(chance, system), "ms": ms * chance.rng.choice((-1, 1))}
+
+    async def inject(
+        self, system: System[CanSkewClocks, Database], arguments: Arguments
+    ) -> Injection:
+        node = victims.resolve(arguments["victim"], system)
+        before, _ = await system.env.clock_error(node)
+        await system.env.jump_clock(node, arguments["ms"] * 1_000_000)
+        after, _ = await system.env.clock_error(node)
+
+        async def heal() -> Effect:
+            await system.env.jump_clock(node, before - after)
+            return _offset_effect(node, after - before)
+
+        return Injection({"node": node, "clock_ms": round((after - before) / 1e6, 3)}, heal)
+
+
+def _draw_ppm(chance: DrawContext, system: System[Any, Any]) -> int:
+    maximum = min(MAX_PPM, chance.scaled(50_000))
+    return chance.rng.randint(maximum // 10, maximum) * chance.rng.choice((-1, 1))
+
+
+class ClockDrift(Definition):
+    """Make a node's clocks run too fast or too slow, which also affects its timers and leases."""
+
+    name = "clock-drift"
+    traits = Traits(
+        layer=Layer.LINKS, disturbs=frozenset({"wall-clock", "clock-rate"}), preloads=True
+    )
+    tags = frozenset({"clock", "lasting"})
+    requires = (CLOCKS,)
+    parameters = {
+        "ppm": Parameter(
+            integer(-MAX_PPM, MAX_PPM), "parts per million; up to 5 % too fast or slow", _draw_ppm
+        ),
+        "victim": ANY_NODE,
+    }
+    records = ("node", "ppm")
+    measures = ("node", "ahead_ms", "monotonic_clock")
+    effective_if = "the clock gained or lost 1 ms or more"
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        percent, speed = abs(did["ppm"]) / 10_000, "fast" if did["ppm"] > 0 else "slow"
+        return Told(f"the clock of {did['node']} ran {percent:.2g} % too {speed}")
+
+    async def inject(
+        self, system: System[CanSkewClocks, Database], arguments: Arguments
+    ) -> Injection:
+        env, node = system.env, victims.resolve(arguments["victim"], system)
+        clock = await monotonic_clock(system, node)
+        _, before = await env.clock_error(node)
+        _borrow_rate(system, node)
+
+        async def heal() -> Effect:
+            """Undo what the wall clock gained; a monotonic clock cannot be set back."""
+            await env.drift_clock(node, 0)
+            _, after = await env.clock_error(node)
+            await env.jump_clock(node, before - after)
+            system.borrowed.discard(_rate_of(system, node))
+            return await with_clock(_offset_effect(node, after - before), system, node, clock)
+
+        drifting = Injection({"node": node, "ppm": arguments["ppm"]}, heal)
+        async with rolled_back_on_failure(drifting):
+            await env.drift_clock(node, arguments["ppm"])
+        return drifting
+
+
+def _draw_freeze_ms(chance: DrawContext, system: System[Any, Any]) -> int:
+    features = system.target.features
+    failover_ms = features.takeover_ms or features.failover_ms or DEFAULT_FAILOVER_MS
+    return min(MAX_FREEZE_MS, chance.rng.randint(failover_ms // 2, 2 * failover_ms))
+
+
+class ClockFreeze(Definition):
+    """Freeze a node's host and its clocks, like a paused virtual machine. The host resumes as if no
+    time had passed. Its wall clock is corrected immediately, or when the fault is healed."""
+
+    name = "clock-freeze"
+    traits = Traits(
+        layer=Layer.PROCESSES, disturbs=frozenset({"processes", "wall-clock", "clock-rate"}),
+        in_all=False, preloads=True,
+    )  # fmt: skip
+    tags = frozenset({"clock", "lasting"})
+    requires = (CLOCKS, PAUSES)
+    parameters = {
+        "victim": ANY_NODE,
+        "ms": Parameter(
+            integer(1, MAX_FREEZE_MS), "half to twice the time of a failover", _draw_freeze_ms
+        ),
+        "corrected": Parameter(
+            bool,
+            "the wall clock is corrected on waking, so that only the monotonic clock is behind",
+            lambda chance, system: chance.rng.random() < 0.5,
+        ),
+    }
+    waits = ("ms",)
+    records = ("node", "clock_ms", "corrected")
+    measures = ("node", "ahead_ms", "replied", "monotonic_clock")
+    effective_if = "the clocks lost 1 ms or more, and the node did not reply"
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        duration = lasting(-did["clock_ms"])
+        return Told(f"{did['node']} was frozen, including its clocks, for {duration}")
+
+    async def inject(self, system: System[CanSkewClocks, Database], arguments: Arguments) -> Frozen:
+        node = victims.resolve(arguments["victim"], system)
+        clock = await monotonic_clock(system, node)
+        there = system.on(system.env.processes[node])
+        if not system.tolerated(there):
+            raise Skipped(f"losing the host of {node} would exceed the target's fault tolerance")
+        _borrow_rate(system, node)
+        running = [p for p in there if p not in system.down | system.paused]
+        frozen = Frozen(system, node, running, clock)
+        async with rolled_back_on_failure(frozen):
+            await frozen.stand_still(arguments["ms"], corrected=arguments["corrected"])
+        return frozen
+
+
+class Frozen:
+    """A host whose clocks are behind after a freeze."""
+
+    def __init__(
+        self,
+        system: System[CanSkewClocks, Database],
+        node: str,
+        processes: list[str],
+        clock: str | None = None,
+    ) -> None:
+        """`clock`: the result of `monotonic_clock` when the fault began."""
+        self._clock = clock
+        self.did: dict[str, Any] = {"node": node}
+        self._system = system
+        self._env = system.env
+        self._node = node
+        self._paused = processes
+        self._probe = PauseProbe(system)
+        self._lost_ns = self._behind_ns = 0  # of the monotonic clock, and of the wall clock now
+
+    async def stand_still(self, ms: int, *, corrected: bool) -> None:
+        env, node = self._env, self._node
+        assert isinstance(env, CanPause)
+        _, before = await env.clock_error(node)
+        try:
+            await env.drift_clock(node, STILL_PPM)
+            for process in self._paused:
+                await env.pause(process)
+                self._probe.start(process)
+            await asyncio.sleep(ms / 1000)
+        finally:
+            await env.drift_clock(node, 0)
+            self._lost_ns = self._behind_ns = before - (await env.clock_error(node))[1]
+        self.did |= {"clock_ms": -round(self._lost_ns / 1e6, 3), "corrected": corrected}
+        if corrected:
+            await self._correct()
+        await self._wake()
+
+    async def _correct(self) -> None:
+        await self._env.jump_clock(self._node, self._behind_ns)
+        self._behind_ns = 0
+
+    async def _wake(self) -> None:
+        assert isinstance(self._env, CanPause)
+        while self._paused:
+            self._probe.stop(self._paused[-1])
+            await self._env.resume(self._paused[-1])
+            self._paused.pop()
+
+    async def heal(self) -> Effect:
+        await self._wake()
+        await self._correct()
+        self._system.borrowed.discard(_rate_of(self._system, self._node))
+        measured = {"node": self._node, "ahead_ms": -round(self._lost_ns / 1e6, 3)}
+        effect = self._probe.effect(self._lost_ns >= NOTICEABLE_NS, measured)
+        return await with_clock(effect, self._system, self._node, self._clock)
+
+
+async def monotonic_clock(system: System[Environment, Database], node: str) -> str | None:
+    """Return the source of a real server's monotonic clock: "" if the server does not report it,
+    and None if the server does not reply."""
+    if system.env.simulated:
+        return ""
+    if node in system.down | system.paused:
+        return None
+    try:
+        return await system.target.monotonic_clock(node)
+    except EnvironmentFailed:
+        return None
+
+
+async def with_clock(
+    effect: Effect, system: System[Any, Any], node: str, clock: str | None
+) -> Effect:
+    """Add the server's monotonic clock to an effect if the fault could not change it: the library
+    replaces `clock_gettime`, but not the instruction that reads the CPU's counter."""
+    clock = await monotonic_clock(system, node) if clock is None else clock
+    if not clock or clock.startswith("POSIX"):
+        return effect
+    return Effect(effect.effective, {**effect.measured, "monotonic_clock": clock})
+
+
+def _rate_of(system: System[Any, Any], node: str) -> str:
+    return f"the rate of the clocks of {system.env.processes[node]}"
+
+
+def _borrow_rate(system: System[Any, Any], node: str) -> None:
+    """Raise `Skipped` if another fault has changed the rate: each would undo the sum of both."""
+    if _rate_of(system, node) in system.borrowed:
+        raise Skipped(f"another fault has changed {_rate_of(system, node)} and not healed yet")
+    system.borrowed.add(_rate_of(system, node))
+
+
+def _offset_effect(node: str, ahead_ns: int) -> Effect:
+    """Return the effect of a wall clock that was ahead, or behind if `ahead_ns` is negative."""
+    measured = {"node": node, "ahead_ms": round(ahead_ns / 1e6, 3)}
+    return Effect(abs(ahead_ns) >= NOTICEABLE_NS, measured)

@@ -1,0 +1,510 @@
+"""Compound faults: sequences of steps that independent faults rarely produce in the right order.
+
+A step is a coroutine function of an `Execution`. It reads arguments and the results of earlier
+steps from `values`, and appends whatever must be healed later to `parts`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, ClassVar, Literal
+
+from harness.environments.protocol import Grudge
+from harness.errors import EnvironmentFailed
+from harness.history.sentences import Told
+from harness.nemesis import grudges, victims
+from harness.nemesis.availability import KILLS, LOG, NODE_LINKS, PAUSES, min_nodes
+from harness.nemesis.definition import (
+    PRIMARY,
+    Definition,
+    Heal,
+    Injection,
+    Parameter,
+    integer,
+    uniform,
+    victim_fields,
+)
+from harness.nemesis.disk import (
+    DAMAGES,
+    LOG_REPLICA,
+    PLACE,
+    WIPES,
+    Damage,
+    LostReplica,
+    Wipe,
+    spare,
+)
+from harness.nemesis.move_slots import MoveSlots, chosen
+from harness.nemesis.partition import Cut, Partition, prepared
+from harness.nemesis.process import KILLING, Kill, Killed, PauseProbe
+from harness.nemesis.protocol import Arguments, DrawContext, Effect, NoPrimary, Skipped, roll_back
+from harness.nemesis.system import System
+
+DEFAULT_LEASE_MS = 600  # for a target without leases
+MIGRATION_MS = 160  # a migration of a few keys takes a little less
+MIN_DEAF_MS, MAX_DEAF_MS = 100, 250  # longer than between two lease renewals; shorter than a lease
+
+
+@dataclass
+class Execution:
+    """The state of one injection of a compound fault.
+
+    Attributes:
+        system: What the steps act on.
+        values: The fault's arguments, and the results of the steps so far.
+        parts: The functions that heal the steps, in the order in which they are called.
+    """
+
+    system: System[Any, Any]
+    values: dict[str, Any]
+    parts: list[Heal] = field(default_factory=list)
+
+    async def run(self, steps: Sequence[Step], records: Sequence[str] = ()) -> Injection:
+        """Execute the steps, and undo them if one fails. `records`: the values for `did`."""
+        injection = Injection({}, self._heal)
+        try:
+            for step in steps:
+                await step(self)
+        except BaseException:
+            if self.parts:
+                await roll_back(injection)
+            raise
+        injection.did = {name: self.values[name] for name in records}
+        return injection
+
+    async def _heal(self) -> Effect:
+        """Heal every part, even if one fails. The fault is effective if all its parts are."""
+        effective, failure = True, None
+        measured: dict[str, Any] = {}
+        for heal in self.parts:
+            try:
+                effect = await heal()
+            except (EnvironmentFailed, OSError) as e:
+                failure = failure or e
+                continue
+            effective, measured = effective and effect.effective, effect.measured | measured
+        if failure is not None:
+            raise failure
+        return Effect(effective, measured)
+
+
+Step = Callable[[Execution], Awaitable[None]]
+Links = Callable[[Execution], Grudge]
+
+
+class Compound(Definition):
+    """A fault that executes `steps`, and records the values that `records` names."""
+
+    steps: ClassVar[Sequence[Step]]
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
+        return await Execution(system, dict(arguments)).run(self.steps, self.records)
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        """Templates may use `{partition}`, the sentence about the recorded grudge."""
+        partition = grudges.describe(did["grudge"]) if "grudge" in did else None
+        return super().describe({**did, "partition": partition})
+
+
+# --- steps that select processes
+
+
+async def select_victim(run: Execution) -> None:
+    """Set `node`, and its `peers`: the log replicas, or the other nodes if there is no log."""
+    node = victims.resolve(run.values["victim"], run.system)
+    peers = run.system.azs or [n for n in run.system.env.nodes if n != node]
+    run.values |= victim_fields(run.system, node) | {"peers": peers}
+
+
+async def select_migrating_primary(run: Execution) -> None:
+    """Set `node` to the primary of the migration's source or target shard."""
+    shard = run.system.target.topology().shard_named(run.values[run.values["whose"]])
+    if shard is None or shard.primary is None:
+        raise NoPrimary
+    run.values |= victim_fields(run.system, shard.primary)
+
+
+async def select_log_replicas(run: Execution) -> None:
+    """Set `behind`, `process` and `cut_off` to three consecutive log replicas."""
+    system, azs = run.system, run.system.azs
+    if system.grudges or not {*azs}.isdisjoint(system.down | system.paused | system.wiped):
+        raise Skipped("another fault has partitioned the network or stopped a log replica")
+    for offset, name in enumerate(("behind", "process", "cut_off")):
+        run.values[name] = azs[(run.values["number"] - 1 + offset) % len(azs)]
+
+
+# --- links to block
+
+
+def to_victim(run: Execution) -> Grudge:
+    return grudges.one_way(run.values["peers"], [run.values["node"]])
+
+
+def from_victim(run: Execution) -> Grudge:
+    return grudges.one_way([run.values["node"]], run.values["peers"])
+
+
+def around_victim(run: Execution) -> Grudge:
+    return grudges.split([run.values["node"]], run.values["peers"])
+
+
+def within_log(run: Execution) -> Grudge:
+    return grudges.one_host(run.system.azs, spare(run.system, run.values["number"]))
+
+
+def around(name: str) -> Links:
+    """Return all links between the process in a value and the other processes."""
+    return lambda run: grudges.one_host(list(run.system.env.processes), run.values[name])
+
+
+# --- steps that act
+
+
+def wait(parameter: str) -> Step:
+    return lambda run: asyncio.sleep(run.values[parameter] / 1000)
+
+
+def block(links: Links, *, victim_dies: bool = False) -> Step:
+    """Start a partition. `victim_dies`: the target must also tolerate the loss of the victim."""
+
+    async def step(run: Execution) -> None:
+        lost = [run.values["node"]] if victim_dies else []
+        _add_partition(run, await prepared(run.system, links(run), {}, lost))
+        await run.system.network.apply(run.system.grudge())
+
+    return step
+
+
+def block_next(links: Links, *, beyond_tolerance: bool = False) -> Step:
+    """Prepare a partition that replaces the current one, without a gap, at `switch_partition`."""
+
+    async def step(run: Execution) -> None:
+        system, grudge = run.system, links(run)
+        if beyond_tolerance:
+            counters = await system.network.stats()
+            cut = Cut(system, system.hold(grudge), grudge, counters, {})
+        else:
+            cut = await prepared(system, grudge, {})
+        _add_partition(run, cut)
+
+    return step
+
+
+def _add_partition(run: Execution, cut: Cut) -> None:
+    run.parts.append(cut.heal)
+    run.values |= cut.did
+
+
+async def switch_partition(run: Execution) -> None:
+    await run.parts[0]()  # healing applies the remaining grudges
+    del run.parts[0]
+
+
+async def kill(run: Execution) -> None:
+    """Kill the victim. Healing restarts it."""
+    killed = Killed(run.system, run.values["node"])
+    run.parts.append(killed.heal)
+    await killed.kill()
+
+
+async def kill_on_heal(run: Execution) -> None:
+    """Kill the victim just before the partition heals, so that its held packets never arrive."""
+    system, node, heal_partition = run.system, run.values["node"], run.parts.pop()
+
+    async def heal() -> Effect:
+        system.down.add(node)
+        if await system.env.state(node) != "dead":
+            await system.env.kill(node, drop_held=True)
+        held = await heal_partition()
+        await system.target.restart(node)
+        system.down.discard(node)
+        return Effect(held.effective, {"node": node, **held.measured})
+
+    run.parts.append(heal)
+
+
+async def kill_during_partition(run: Execution) -> None:
+    """Kill the victim now, and discard its held packets. It restarts after the partition heals."""
+    await kill_on_heal(run)
+    await run.system.env.kill(run.values["node"], drop_held=True)
+    run.system.down.add(run.values["node"])
+
+
+async def pause_replicas(run: Execution) -> None:
+    """Pause the other running nodes of the victim's shard, and list them in `paused`."""
+    system, probe = run.system, PauseProbe(run.system)
+    shard = victims.shard_of(run.values["victim"], system)
+    replicas = [n for n in shard.nodes if n != run.values["node"] and n in system.up]
+    if not replicas:
+        raise Skipped("no replica is running")
+
+    async def resume() -> Effect:
+        failure: EnvironmentFailed | None = None
+        for node in replicas:
+            probe.stop(node)
+            if node in system.paused:
+                try:
+                    await system.env.resume(node)
+                    system.paused.discard(node)
+                except EnvironmentFailed as e:
+                    failure = e
+        if failure is not None:
+            raise failure
+        return probe.effect(True, {})
+
+    run.values["paused"] = replicas
+    run.parts.append(resume)
+    for node in replicas:
+        system.paused.add(node)
+        await system.env.pause(node)
+        probe.start(node)
+
+
+async def resume_replicas(run: Execution) -> None:
+    await run.parts[0]()  # the part stays, because its effect says whether a replica replied
+
+
+async def start_migration(run: Execution) -> None:
+    move = chosen(run.system, run.values)
+    await move.begin(run.system)
+    run.values |= move._asdict()
+
+
+async def _kill_log_replica(run: Execution) -> LostReplica:
+    replica = LostReplica(run.system, run.values["process"])
+
+    async def heal() -> Effect:
+        # A later step restarts the replica, so finding it alive does not mean "no effect".
+        return Effect(True, (await replica.heal()).measured)
+
+    run.parts.append(heal)
+    await replica.kill(drop_held=True)
+    return replica
+
+
+async def wipe_log_replica(run: Execution) -> None:
+    await _kill_log_replica(run)
+    await run.system.env.wipe(run.values["process"])
+
+
+async def damage_log_replica(run: Execution) -> None:
+    replica = await _kill_log_replica(run)
+    await replica.flip(run.values["place"], last=True)
+    run.values |= replica.did
+
+
+async def restart_log_replica(run: Execution) -> None:
+    await run.system.target.restart(run.values["process"])
+
+
+# --- the faults
+
+TURN = (block(to_victim), wait("deaf_ms"), block_next(from_victim), switch_partition)
+
+
+class PartitionTurn(Compound):
+    """Briefly block traffic to the primary, then block traffic from the primary instead. The
+    affected links are those to the transaction log, or to the replicas.
+
+    A node that counts its lease from the reply to a renewal, not from the request, is safe as long
+    as replies are fast or later renewals succeed. Exposing it takes a late reply followed by a lost
+    renewal, both within a fraction of the lease.
+    """
+
+    name = "partition-turn"
+    steps = (select_victim, *TURN)
+    traits = replace(Partition.traits, in_all=False)
+    tags = frozenset({"lasting"})
+    requires = (NODE_LINKS, min_nodes(2))
+    parameters = {
+        "deaf_ms": Parameter(
+            integer(0, 10_000),
+            "the time until the direction changes; 100 to 250 ms",
+            uniform(MIN_DEAF_MS, MAX_DEAF_MS),
+        ),
+        "victim": PRIMARY,
+    }
+    waits = ("deaf_ms",)
+    records = ("deaf_ms", "grudge")
+    measures, effective_if = Partition.measures, Partition.effective_if
+    sentence, detail = "{partition}", "after the other direction was blocked for {deaf_ms:duration}"
+
+
+class CutAndKill(Compound):
+    """Partition a primary from its replicas or transaction log, then kill it during the
+    partition."""
+
+    name = "cut-and-kill"
+    steps = (select_victim, block(around_victim, victim_dies=True), kill_on_heal)
+    traits = replace(KILLING, disturbs=frozenset({"links", "processes"}), often=True)
+    tags = frozenset({"kills"})
+    requires = (KILLS, min_nodes(2), NODE_LINKS)
+    parameters = {"victim": PRIMARY}
+    records = ("node", "grudge")
+    measures, effective_if = ("node", *Partition.measures), Partition.effective_if
+    sentence, detail = "{partition}", "and {node} was killed"
+
+
+class SplitAndKill(Compound):
+    """Partition one transaction log replica from the other log replicas, then kill the primary.
+    Entries that only the partitioned replica holds are lost."""
+
+    name = "split-and-kill"
+    steps = (
+        select_victim, block(within_log, victim_dies=True), wait("after_ms"), kill_during_partition,
+    )  # fmt: skip
+    traits = replace(CutAndKill.traits, often=False)
+    tags = frozenset({"kills"})
+    requires = (KILLS, LOG, NODE_LINKS)
+    parameters = {
+        "victim": PRIMARY,
+        "number": LOG_REPLICA,
+        "after_ms": Parameter(
+            integer(1, 10_000),
+            "the time from the partition to the kill; up to 400 ms, about one election of the log",
+            uniform(1, 400),
+        ),
+    }
+    waits = ("after_ms",)
+    records, measures = CutAndKill.records, CutAndKill.measures
+    effective_if = Partition.effective_if
+    sentence, detail = CutAndKill.sentence, CutAndKill.detail
+
+
+def _up_to_leases(count: int) -> Callable[[DrawContext, System[Any, Any]], int]:
+    def draw(chance: DrawContext, system: System[Any, Any]) -> int:
+        lease_ms = system.target.features.lease_ms or DEFAULT_LEASE_MS
+        return chance.rng.randint(1, count * lease_ms)
+
+    return draw
+
+
+class PauseAndKill(Compound):
+    """Pause a shard's replicas, kill its primary, then resume all the replicas at once.
+
+    The replicas are then behind, and all start an election at the same time.
+    """
+
+    name = "pause-and-kill"
+    steps = (
+        select_victim, pause_replicas, wait("behind_ms"), kill, wait("silent_ms"), resume_replicas,
+    )  # fmt: skip
+    traits = KILLING
+    tags = frozenset({"kills"})
+    requires = (KILLS, min_nodes(2), PAUSES)
+    parameters = {
+        "victim": PRIMARY,
+        "behind_ms": Parameter(
+            integer(1, 10_000), "the time until the kill; up to one lease", _up_to_leases(1)
+        ),
+        "silent_ms": Parameter(
+            integer(1, 10_000),
+            "the time from the kill until the replicas resume; up to two leases",
+            _up_to_leases(2),
+        ),
+    }
+    waits = ("behind_ms", "silent_ms")
+    records = ("node", "was_primary", "paused")
+    measures = (*Kill.measures, "replied")
+    effective_if = "the process was dead, and no paused replica replied"
+    sentence, detail = "{victim} was killed", "while {paused:were} paused"
+
+
+class MoveAndKill(Compound):
+    """Start a slot migration, then kill the primary of the source or destination shard. The target
+    must have several shards."""
+
+    name = "move-and-kill"
+    steps = (start_migration, wait("after_ms"), select_migrating_primary, kill)
+    traits = replace(
+        KILLING, disturbs=frozenset({"processes", "roles"}), moves_slots=True, often=True
+    )
+    tags = frozenset({"kills", "hands-over"})
+    requires = (KILLS, *MoveSlots.requires)
+    parameters = {
+        **MoveSlots.parameters,
+        "whose": Parameter(Literal["source", "target"], "the shard whose primary is killed"),
+        "after_ms": Parameter(
+            integer(0, 60_000),
+            "the time from the start of the migration to the kill; up to 160 ms, about one "
+            "migration. It is mostly short for the source, whose first steps are the shortest, "
+            "and at least 80 ms for the target, which receives nothing earlier",
+        ),
+    }
+    records = ("node", "was_primary", *MoveSlots.records)
+    measures, effective_if = Kill.measures, Kill.effective_if
+    sentence, detail = "{node} was killed", f"while {MoveSlots.sentence}"
+
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        whose = chance.rng.choice(("source", "target"))
+        share = chance.rng.random() ** 2 if whose == "source" else 1 - chance.rng.random() / 2
+        after_ms = round(MIGRATION_MS * share)
+        return {**super().draw(chance, system), "whose": whose, "after_ms": after_ms}
+
+
+def _stale_majority(harm: Step) -> Sequence[Step]:
+    """Return steps that leave the log with a majority that lacks the last committed record.
+
+    One replica lags, a second loses the record through `harm`, and the third is partitioned. A
+    correct log waits for the third. This exceeds the target's fault tolerance, so no random plan
+    produces it, but one copy of every record survives.
+    """
+    return (
+        select_log_replicas, block(around("behind")), wait("behind_ms"),
+        block_next(around("cut_off"), beyond_tolerance=True), harm, switch_partition,
+        restart_log_replica,
+    )  # fmt: skip
+
+
+class WipeBehind(Compound):
+    """Make one transaction log replica lag, erase the second's disk, and partition the third. The
+    first is partitioned briefly, and reconnects when the second restarts with an empty disk. The
+    log must then wait for the third."""
+
+    name = "wipe-behind"
+    steps = _stale_majority(wipe_log_replica)
+    traits = replace(
+        KILLING, disturbs=frozenset({"links", "processes", "disks"}), in_all=False,
+        stops_everything=True, partitions=True,
+    )  # fmt: skip
+    tags = frozenset({"kills"})
+    requires = (WIPES, LOG, NODE_LINKS)
+    parameters = {
+        "number": replace(
+            LOG_REPLICA, doc="the log replica that lags, counted from 1; the next one is killed"
+        ),
+        "behind_ms": Parameter(
+            integer(1, 10_000),
+            "how long it lags; 250 to 450 ms, since the others may have to elect a leader first",
+            uniform(250, 450),
+        ),
+    }
+    waits = ("behind_ms",)
+    records: ClassVar[Sequence[str]] = ("process", "behind", "cut_off")
+    measures: ClassVar[Sequence[str]] = (*Wipe.measures, *Partition.measures)
+    effective_if = Partition.effective_if
+    sentence = "{process} restarted with an empty disk"
+    detail = "while {behind} was lagging and {cut_off} was partitioned"
+
+
+class DamageBehind(WipeBehind):
+    """Make one transaction log replica lag, corrupt the second, and partition the third. The first
+    is partitioned briefly, and reconnects when the second restarts with a flipped bit in its last
+    records. The log must then wait for the third.
+
+    A log that mistakes the corruption for a torn write continues without the last record.
+    """
+
+    name = "damage-behind"
+    steps = _stale_majority(damage_log_replica)
+    requires = (DAMAGES, LOG, NODE_LINKS)
+    parameters = {
+        **WipeBehind.parameters,
+        "place": replace(PLACE, doc=f"{PLACE.doc} of the last 256 bytes of the log"),
+    }
+    records = (*WipeBehind.records, "file")
+    measures = (*Damage.measures, *Partition.measures)
+    sentence = "{process} restarted with a flipped bit in its file {file}"

@@ -1,0 +1,183 @@
+"""Declarative definitions of faults.
+
+The type of a fault's arguments, its random arguments, its availability, its sentence in reports
+and its rows in docs/faults.md are all derived from the fields of a `Definition`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import string
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Annotated, Any, ClassVar, NotRequired, TypedDict, cast
+
+from msgspec import Meta
+
+from harness.db import Database
+from harness.environments.protocol import Environment
+from harness.history.faults import Tag
+from harness.history.sentences import Told, lasting, listed, were
+from harness.nemesis import victims
+from harness.nemesis.availability import Requirement
+from harness.nemesis.protocol import Arguments, DrawContext, Effect, Injected, Traits
+from harness.nemesis.system import System
+
+Draw = Callable[[DrawContext, System[Any, Any]], Any]
+Heal = Callable[[], Coroutine[Any, Any, Effect]]
+
+
+@dataclass(frozen=True)
+class Parameter:
+    """A parameter of a fault.
+
+    Attributes:
+        type: The type that a user's argument is validated against, with msgspec.
+        doc: The meaning of the parameter, and the range of its random values.
+        draw: Returns a random value. None if the fault's `draw` chooses it, or leaves it out.
+        optional: Whether the fault can be injected without this argument.
+    """
+
+    type: Any
+    doc: str
+    draw: Draw | None = None
+    optional: bool = False
+
+
+def integer(minimum: int, maximum: int | None = None) -> Any:
+    """Return the type of an integer parameter. Both bounds are inclusive."""
+    return Annotated[int, Meta(ge=minimum, le=maximum)]
+
+
+def uniform(minimum: int, maximum: int) -> Draw:
+    return lambda chance, system: chance.rng.randint(minimum, maximum)
+
+
+def one_of(*values: Any) -> Draw:
+    return lambda chance, system: chance.rng.choice(values)
+
+
+ANY_PROCESS = Parameter(victims.Name, "a node or an auxiliary process", victims.draw_process)
+ANY_NODE = Parameter(victims.Name, "a node", victims.draw_node)
+PRIMARY = Parameter(victims.Name, "a primary", victims.draw_primary)
+
+
+class Definition:
+    """The base class of the built-in faults. A subclass sets these fields and implements `inject`.
+    The first paragraph of its docstring is its description in `harness list` and the manual.
+
+    Attributes:
+        name: The name in --nemesis, plans and histories.
+        traits: How the planner combines the fault with others.
+        tags: How checkers and reports interpret the fault in a history.
+        requires: What the fault needs. The first unmet requirement is reported.
+        parameters: In the order in which they are drawn. Another order changes every seed's plan.
+        takes: The TypedDict of the arguments, derived from `parameters`.
+        waits: The parameters, in ms, for which `inject` sleeps. A plan starts no fault meanwhile.
+        records: The fields of `did`.
+        measures: The fields of the effect.
+        effective_if: The condition under which an injection counts as effective.
+        sentence: A template for what an injection did, see `fill`.
+        detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
+    """
+
+    name: str
+    traits: Traits
+    tags: ClassVar[frozenset[Tag]] = frozenset()
+    requires: ClassVar[Sequence[Requirement]] = ()
+    parameters: ClassVar[Mapping[str, Parameter]] = {}
+    takes: type[Any] = dict
+    waits: ClassVar[Sequence[str]] = ()
+    records: ClassVar[Sequence[str]] = ()
+    measures: ClassVar[Sequence[str]] = ()
+    effective_if: ClassVar[str]
+    sentence: ClassVar[str]
+    detail: ClassVar[str] = ""
+
+    def __init_subclass__(cls) -> None:
+        if "parameters" in vars(cls):
+            fields = {
+                name: NotRequired[parameter.type] if parameter.optional else parameter.type
+                for name, parameter in cls.parameters.items()
+            }
+            cls.takes = cast(Any, TypedDict)(f"{cls.__name__}Arguments", fields)
+
+    def available(self, target: Database, env: Environment) -> str | None:
+        reasons = (requirement.check(target, env) for requirement in self.requires)
+        return next(filter(None, reasons), None)
+
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        drawn = {
+            name: parameter.draw(chance, system)
+            for name, parameter in self.parameters.items()
+            if parameter.draw is not None
+        }
+        # Plans and histories list the victim first, even if it is drawn last.
+        return {"victim": drawn.pop("victim"), **drawn} if "victim" in drawn else drawn
+
+    def check_given(self, given: Arguments) -> None:
+        """Raise `UsageError` if the arguments that a user omitted cannot be drawn."""
+
+    def injection_ms(self, arguments: Arguments, target: Database) -> int:
+        return sum(int(arguments[name]) for name in self.waits)
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injected:
+        raise NotImplementedError
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        """Return what an injection did. Raises `KeyError` if `did` lacks a field."""
+        detail = ""
+        with contextlib.suppress(KeyError):
+            detail = fill(cls.detail, did)
+        return Told(fill(cls.sentence, did), detail)
+
+
+class _Formatter(string.Formatter):
+    SPECS: ClassVar[Mapping[str, Callable[[Any], str]]] = {
+        "duration": lasting,
+        "list": listed,
+        "were": were,
+    }
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        special = self.SPECS.get(format_spec)
+        return format(value, format_spec) if special is None else special(value)
+
+
+def fill(template: str, did: Mapping[str, Any]) -> str:
+    """Format a template with the fields of `did`. Raises `KeyError` for a missing or null field.
+
+    In addition to `str.format`, it has `{victim}` ("n1, the primary,"), `{links}` ("the links to
+    n1"), `{ms:duration}` ("7.9 s"), `{nodes:list}` ("n1 and n2") and `{nodes:were}` ("n1 was").
+    """
+    fields = {name: value for name, value in did.items() if value is not None}
+    if node := fields.get("node"):
+        direction = {"in": "to", "out": "from"}.get(fields.get("way", "both"), "of")
+        fields["victim"] = f"{node}, the primary," if fields.get("was_primary") else node
+        fields["links"] = f"the links {direction} {node}"
+    return _Formatter().vformat(template, (), fields)
+
+
+@dataclass
+class Injection:
+    """An active fault, with the function that heals it."""
+
+    did: dict[str, Any]
+    heal: Heal
+
+
+@dataclass
+class Done:
+    """A fault that is over and needs no healing."""
+
+    did: dict[str, Any]
+    effect: Effect
+
+    async def heal(self) -> Effect:
+        return self.effect
+
+
+def victim_fields(system: System[Any, Any], node: str) -> dict[str, Any]:
+    """Return the fields of `did` that name a victim. Call it before the victim is stopped."""
+    return {"node": node, "was_primary": system.target.topology().is_primary(node)}

@@ -1,0 +1,320 @@
+"""Faults that degrade the network links of one process without partitioning it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, ClassVar, Literal, get_args
+
+from harness.db import Database
+from harness.environments.protocol import (
+    CanCutClients,
+    CanDisconnect,
+    CanGarble,
+    CanLose,
+    CanPartition,
+    Environment,
+    Silences,
+    SlowsClientsOnly,
+)
+from harness.nemesis import victims
+from harness.nemesis.availability import ANY_LINKS, Requirement, environment_can, min_nodes
+from harness.nemesis.definition import (
+    ANY_NODE,
+    ANY_PROCESS,
+    Definition,
+    Done,
+    Injection,
+    Parameter,
+    integer,
+    one_of,
+    uniform,
+    victim_fields,
+)
+from harness.nemesis.protocol import (
+    Arguments,
+    DrawContext,
+    Effect,
+    Layer,
+    Skipped,
+    Traits,
+    rolled_back_on_failure,
+)
+from harness.nemesis.system import System
+
+Way = Literal["both", "in", "out"]
+Links = list[tuple[str, str]]  # directed pairs (from, to)
+ON_LINKS = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
+WAY = Parameter(
+    Way, "`in` for the links to the victim, `out` for those from it, or `both`", optional=True
+)
+
+
+def links_of(system: System[Any, Any], process: str, way: Way = "both") -> Links:
+    """Return the links between a process and all other processes and client hosts."""
+    everyone = (*system.env.processes, *system.env.client_hosts)
+    others = [n for n in everyone if n != process]
+    pairs = [pair for other in others for pair in ((process, other), (other, process))]
+    return [pair for pair in pairs if way == "both" or pair[way == "in"] == process]
+
+
+class LinkFault(Definition):
+    """A fault that changes a setting of a process's links until it is healed.
+
+    Attributes:
+        level: The parameter with the setting's value; None if the setting is only on or off.
+        counter: The counter in `Network.stats` whose increase is the effect.
+        default_way: What `did` records if the arguments have no `way`.
+    """
+
+    traits = replace(ON_LINKS, in_all=False)
+    tags = frozenset({"lasting"})
+    measures = ("node", "delayed_bytes")
+    effective_if = "bytes were delayed"
+    level: ClassVar[str | None] = None
+    counter: ClassVar[str] = "delayed"
+    default_way: ClassVar[Way | None] = None
+
+    async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
+        """Change the setting of some links. Level 0 restores them."""
+        raise NotImplementedError
+
+    def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        """Return which links are affected, if not all are. May raise `Skipped`."""
+        return None
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
+        node = victims.resolve(arguments["victim"], system)
+        links = links_of(system, node, arguments.get("way", "both"))
+        fields = {"way": self.default_way, **arguments}
+        fields |= {"node": node, "only": self.limitation(system, node)}
+        before = await self._count(system, node)
+
+        async def heal() -> Effect:
+            count = await self._count(system, node) - before
+            await self.apply(system, links, 0)
+            return Effect(count > 0, dict(zip(self.measures, (node, count), strict=True)))
+
+        did = {name: fields[name] for name in self.records if fields[name] is not None}
+        injection = Injection(did, heal)
+        async with rolled_back_on_failure(injection):
+            await self.apply(system, links, 1 if self.level is None else arguments[self.level])
+        return injection
+
+    async def _count(self, system: System[Any, Any], node: str) -> int:
+        stats = await system.network.stats()
+        return sum(stats.get(link, {}).get(self.counter, 0) for link in links_of(system, node))
+
+
+async def _shape(system: System[Any, Any], links: Links, **changes: float) -> None:
+    """Change some arguments of `Network.shape`, and keep those that other faults have set."""
+    for source, sink in links:
+        settings = system.shapes.setdefault((source, sink), {})
+        settings |= changes
+        await system.network.shape(source, sink, **settings)
+
+
+def _why_only_clients(system: System[Any, Any]) -> str | None:
+    """Return why the links between nodes cannot be shaped, or None if they can."""
+    if not system.cuts_nodes:
+        return f"the {system.env.name} environment cannot affect traffic between nodes"
+    network = system.network
+    return network.why_not_nodes if isinstance(network, SlowsClientsOnly) else None
+
+
+def _draw_delay_ms(chance: DrawContext, system: System[Any, Any]) -> int:
+    maximum = chance.scaled(100)
+    return chance.rng.randint(min(10, maximum), maximum)
+
+
+class SlowLinks(LinkFault):
+    """Add latency and jitter to every network link of one process. If the environment cannot delay
+    traffic between nodes, only client links are delayed, and the history records that."""
+
+    name = "slow"
+    traits = replace(ON_LINKS, widens=True)
+    requires = (ANY_LINKS,)
+    parameters = {
+        "delay_ms": Parameter(
+            integer(1, 60_000), "10 to 100 ms, with a jitter of up to a quarter", _draw_delay_ms
+        ),
+        "victim": ANY_PROCESS,
+        "way": WAY,
+    }
+    level = "delay_ms"
+    records = ("node", "delay_ms", "way", "only")
+    sentence, detail = "{links} were delayed by {delay_ms:duration}", "only {only}"
+
+    def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        reason = _why_only_clients(system)
+        if reason is not None and node not in system.env.nodes:
+            raise Skipped(f"no client has a link to {node}, and {reason}")
+        return None if reason is None else f"links of clients: {reason}"
+
+    async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
+        await _shape(system, links, delay_s=level / 1000, jitter_s=level / 1000 / 4)
+
+
+class Throttle(LinkFault):
+    """Limit the bandwidth of each network link of one node, in one or both directions."""
+
+    name = "throttle"
+    requires = (ANY_LINKS,)
+    parameters = {
+        "victim": ANY_NODE,
+        "kb_per_s": Parameter(
+            integer(1, 10**7), "10 to 300 kB/s on each link", one_of(10, 30, 100, 300)
+        ),
+        "way": replace(WAY, draw=one_of(*get_args(Way))),
+    }
+    level = "kb_per_s"
+    default_way = "both"
+    records = ("node", "kb_per_s", "way", "only")
+    sentence = "{links} were throttled to {kb_per_s:g} kB/s"
+
+    def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        reason = _why_only_clients(system)
+        return None if reason is None else f"links of clients: {reason}"
+
+    async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
+        await _shape(system, links, bytes_per_s=1000 * level)
+
+
+class LossyLinks(LinkFault):
+    """Drop some TCP segments on every link of one process, which causes retransmission delays."""
+
+    name = "lossy"
+    traits = ON_LINKS
+    requires = (environment_can(CanLose, "inject packet loss"),)
+    parameters = {
+        "percent": Parameter(
+            integer(1, 90),
+            "1 to 20 % of the segments",
+            lambda chance, system: chance.rng.randint(1, min(80, chance.scaled(20))),
+        ),
+        "victim": ANY_PROCESS,
+        "way": WAY,
+    }
+    level = "percent"
+    counter = "lost"
+    records = ("node", "percent", "way")
+    measures = ("node", "lost_segments")
+    effective_if = "segments were lost"
+    sentence = "{links} lost {percent:g} % of their TCP segments"
+
+    async def apply(self, system: System[CanLose, Database], links: Links, level: int) -> None:
+        for source, sink in links:
+            await system.env.lose(source, sink, level / 100)
+
+
+class Garble(LinkFault):
+    """Duplicate and reorder the network packets of one process, delaying them by up to 20 ms. TCP
+    repairs the stream, and treats the disorder as congestion."""
+
+    name = "garble"
+    requires = (environment_can(CanGarble, "duplicate or reorder packets"), min_nodes(2))
+    parameters = {
+        "percent": Parameter(integer(1, 90), "5 to 50 % of the packets", uniform(5, 50)),
+        "victim": ANY_PROCESS,
+        "way": WAY,
+    }
+    level = "percent"
+    default_way = "both"
+    records = ("node", "percent", "way")
+    effective_if = "packets were duplicated or delayed"
+    sentence = "{links} duplicated or reordered {percent:g} % of their packets"
+
+    async def apply(self, system: System[CanGarble, Database], links: Links, level: int) -> None:
+        for source, sink in links:
+            await system.env.garble(source, sink, level / 100)
+
+
+def _check_silences(target: Database, env: Environment) -> str | None:
+    network: object = None
+    if isinstance(env, CanPartition):
+        network = env.network
+    elif isinstance(env, CanCutClients):
+        network = env.client_network
+    if isinstance(network, Silences):
+        return None
+    return f"the {env.name} environment cannot block individual connections"
+
+
+class HalfOpen(LinkFault):
+    """Silently drop all traffic on a process's existing connections; new connections still work.
+    Neither end notices when the other end closes, as when a firewall loses its connection state."""
+
+    name = "half-open"
+    requires = (
+        ANY_LINKS,
+        Requirement("an environment that can block individual connections", _check_silences),
+    )
+    parameters = {"victim": ANY_PROCESS}
+    counter = "held_total"
+    records = ("node", "only")
+    measures = ("node", "bytes_held")
+    effective_if = "the blocked connections held bytes"
+    sentence = "the connections of {node} became half-open"
+
+    def limitation(self, system: System[Any, Any], node: str) -> str | None:
+        return None if system.cuts_nodes else "links of clients"
+
+    async def apply(self, system: System[Any, Any], links: Links, level: int) -> None:
+        network = system.network
+        assert isinstance(network, Silences)
+        await network.silence(links, silent=level > 0)
+
+
+class Reset(Definition):
+    """Reset all connections of a node at once; reconnecting is allowed. This affects client
+    connections and, if the environment supports it, connections to other processes."""
+
+    name = "reset"
+    traits = ON_LINKS
+    requires = (ANY_LINKS,)
+    parameters = {"victim": ANY_NODE}
+    records = ("node", "only")
+    measures = ("node", "connections")
+    effective_if = "connections were reset"
+    sentence, detail = "the connections of {node} were reset", "only {only}"
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Done:
+        node = victims.resolve(arguments["victim"], system)
+        found = {pair: await system.network.reset(*pair) for pair in links_of(system, node)}
+        count = sum(found.values())
+        did = {"node": node}
+        if not any(n for pair, n in found.items() if not {*pair} & {*system.env.client_hosts}):
+            did["only"] = "links of clients"
+        return Done(did, Effect(count > 0, {"node": node, "connections": count}))
+
+
+class Disconnect(Definition):
+    """Disconnect a node from the network entirely, as if its cable were pulled. The node has no
+    address during the fault, and all its connections break, including the harness's control
+    connection."""
+
+    name = "disconnect"
+    traits = replace(ON_LINKS, layer=Layer.PROCESSES, in_all=False)
+    tags = frozenset({"lasting"})
+    requires = (environment_can(CanDisconnect, "disconnect a node from its network"),)
+    parameters = {"victim": ANY_PROCESS}
+    records = ("node", "was_primary")
+    measures = ("node",)
+    effective_if = "the container had no network"
+    sentence = "{victim} was disconnected from the network"
+
+    async def inject(
+        self, system: System[CanDisconnect, Database], arguments: Arguments
+    ) -> Injection:
+        node = victims.resolve(arguments["victim"], system)
+
+        async def heal() -> Effect:
+            effective = not await system.env.connected(node)
+            await system.env.reconnect(node)
+            system.paused.discard(node)
+            return Effect(effective, {"node": node})
+
+        disconnected = Injection(victim_fields(system, node), heal)
+        async with rolled_back_on_failure(disconnected):
+            system.paused.add(node)
+            await system.env.disconnect(node)
+        return disconnected

@@ -1,0 +1,438 @@
+"""Faults that kill, pause or restart processes, or cut the power of their hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Annotated, Any
+
+from msgspec import Meta
+
+from harness.db import Database, Failover, HandsOver, Upgradable
+from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment
+from harness.errors import EnvironmentFailed
+from harness.history.pauses import REPLIED
+from harness.history.sentences import Told, counted, lasting, listed, were
+from harness.nemesis import victims
+from harness.nemesis.availability import (
+    KILLS,
+    PAUSES,
+    STARTS,
+    environment_can,
+    target_feature,
+    target_has,
+    target_is,
+)
+from harness.nemesis.definition import (
+    ANY_NODE,
+    ANY_PROCESS,
+    Definition,
+    Done,
+    Injection,
+    Parameter,
+    integer,
+    uniform,
+    victim_fields,
+)
+from harness.nemesis.protocol import (
+    Arguments,
+    DrawContext,
+    Effect,
+    Layer,
+    NoPrimary,
+    Skipped,
+    Traits,
+    rolled_back_on_failure,
+)
+from harness.nemesis.system import System
+
+KILLING = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)
+STALLING = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))
+# With these limits, all pauses of `pause-lease` fit into the time limit of one injection.
+PAUSE_COUNT, MAX_PAUSE_MS, MAX_GAP_MS = 3, 7000, 2000
+HAND_OVER_TIMEOUT_NS = 8 * 10**9
+
+
+class Kill(Definition):
+    """Kill a node or another process of the target (SIGKILL); restart it when the fault is
+    healed."""
+
+    name = "kill"
+    traits = KILLING
+    tags = frozenset({"kills", "restarts", "down"})
+    requires = (KILLS,)
+    parameters = {"victim": ANY_PROCESS}
+    records = ("node", "was_primary")
+    measures = ("node", "exit_code", "outlived")
+    effective_if = "the process was dead"
+    sentence = "{victim} was killed"
+
+    async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Killed:
+        killed = Killed(system, victims.resolve(arguments["victim"], system))
+        async with rolled_back_on_failure(killed):
+            await killed.kill()
+        return killed
+
+
+class Killed:
+    """A process that stays dead until the fault is healed."""
+
+    def __init__(self, system: System[CanKill, Database], node: str) -> None:
+        self.did = victim_fields(system, node)
+        self._system = system
+        self._node = node
+        self._died = False
+
+    async def kill(self) -> None:
+        self._system.down.add(self._node)
+        await self._system.env.kill(self._node)
+
+    async def heal(self) -> Effect:
+        system, node = self._system, self._node
+        dead = await system.env.state(node) == "dead"
+        effective = self._died = self._died or dead  # an earlier attempt may have started it
+        codes = [e.code for e in system.env.exits if e.process == node]
+        if dead:
+            await system.target.restart(node)
+        system.down.discard(node)
+        measured = {"node": node, "exit_code": codes[-1] if codes else None}
+        if not effective:
+            measured["outlived"] = "the server still replies after the kill"
+        return Effect(effective, measured)
+
+
+class Restart(Definition):
+    """Kill a node or another process of the target (SIGKILL), and restart it immediately."""
+
+    name = "restart"
+    traits = KILLING
+    tags = frozenset({"kills", "restarts"})
+    requires = (KILLS,)
+    parameters = {"victim": ANY_PROCESS}
+    records = ("node", "was_primary")
+    measures = ("node", "away_ms")
+    effective_if = "the process was dead"
+    sentence, detail = "{victim} was killed", "and restarted at once"
+
+    async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Done:
+        node = victims.resolve(arguments["victim"], system)
+        did = victim_fields(system, node)
+        await system.env.kill(node)
+        effective = await system.env.state(node) == "dead"
+        began = system.env.now()
+        if effective:
+            await system.target.restart(node)
+        return Done(did, Effect(effective, {"node": node, "away_ms": system.ms_since(began)}))
+
+
+class PauseProbe:
+    """Sends a request to each paused node. A node that replies before it is resumed was not paused,
+    whatever the state of its processes: the server may be no descendant of them."""
+
+    def __init__(self, system: System[Environment, Database]) -> None:
+        self.replied: list[str] = []
+        self._env = system.env
+        self._ping = system.target.features.ping_request
+        self._requests: dict[str, asyncio.Task[None]] = {}
+
+    def start(self, node: str) -> None:
+        """Call this after the node was paused. Simulated pauses are exact, and auxiliary processes
+        may use other protocols, so neither is probed."""
+        if self._ping and not self._env.simulated and node in self._env.nodes:
+            self._requests[node] = asyncio.create_task(self._request(node))
+
+    def stop(self, node: str) -> None:
+        """Call this before the node is resumed."""
+        if (request := self._requests.pop(node, None)) is not None:
+            request.cancel()
+
+    async def _request(self, node: str) -> None:
+        with contextlib.suppress(OSError):
+            reader, writer = await asyncio.open_connection(*self._env.control_address(node))
+            with contextlib.closing(writer):
+                writer.write(self._ping)
+                if await reader.read(1) and node not in self.replied:
+                    self.replied.append(node)
+
+    def effect(self, effective: bool, measured: dict[str, Any]) -> Effect:
+        """Return the effect of a fault, which has none if a paused node replied."""
+        if self.replied:
+            return Effect(False, {**measured, REPLIED: self.replied})
+        return Effect(effective, measured)
+
+
+class Pause(Definition):
+    """Pause a process with SIGSTOP, and resume it with SIGCONT when the fault is healed. The
+    process then handles its queued requests."""
+
+    name = "pause"
+    traits = STALLING
+    tags = frozenset({"lasting", "paused"})
+    requires = (PAUSES,)
+    parameters = {"victim": ANY_PROCESS}
+    records = ("node", "was_primary")
+    measures = ("node", REPLIED)
+    effective_if = "the process was stopped, and the node did not reply"
+    sentence = "{victim} was paused"
+
+    async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Injection:
+        node = victims.resolve(arguments["victim"], system)
+        probe = PauseProbe(system)
+
+        async def heal() -> Effect:
+            probe.stop(node)
+            effective = await system.env.state(node) == "paused"
+            await system.env.resume(node)
+            system.paused.discard(node)
+            return probe.effect(effective, {"node": node})
+
+        paused = Injection(victim_fields(system, node), heal)
+        async with rolled_back_on_failure(paused):
+            system.paused.add(node)
+            await system.env.pause(node)
+            probe.start(node)
+        return paused
+
+
+def _draw_pauses(chance: DrawContext, system: System[CanPause, Database]) -> list[int]:
+    lease_ms = system.target.features.lease_ms or 0
+    low, high = lease_ms - lease_ms // 2, lease_ms + lease_ms * 3 // 2
+    return [min(chance.rng.randint(low, high), MAX_PAUSE_MS) for _ in range(PAUSE_COUNT)]
+
+
+class PauseAtLease(Definition):
+    """Pause the primary three times (SIGSTOP), each time for about the length of its leader lease.
+
+    Requests queued on its sockets meanwhile must not be answered from stale state.
+    """
+
+    name = "pause-lease"
+    traits = STALLING
+    requires = (PAUSES, target_feature("lease_ms", "leader leases", "does not use leader leases"))
+    parameters = {
+        "pauses_ms": Parameter(
+            Annotated[
+                list[Annotated[int, Meta(ge=1, le=MAX_PAUSE_MS)]],
+                Meta(min_length=1, max_length=PAUSE_COUNT),
+            ],
+            "the length of each pause; three pauses of 0.5 to 2.5 leases",
+            _draw_pauses,
+        )
+    }
+    records = ("pauses",)
+    measures = (REPLIED,)
+    effective_if = "the process was stopped at least once, and never replied while paused"
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> Told:
+        pauses = did["pauses"]
+        nodes = list(dict.fromkeys(pause["node"] for pause in pauses))
+        return Told(
+            f"{were(nodes) if nodes else 'no node was'} paused {counted(len(pauses), 'time')}",
+            f"for {listed([lasting(pause['ms']) for pause in pauses])}",
+        )
+
+    def injection_ms(self, arguments: Arguments, target: Database) -> int:
+        pauses = arguments["pauses_ms"]
+        return sum(pauses) + len(pauses) * _gap_ms(target)
+
+    async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Done:
+        pauses: list[dict[str, Any]] = []
+        probe = PauseProbe(system)
+        for ms in arguments["pauses_ms"]:
+            node = _running_primary(system)
+            if node is None:
+                continue
+            system.paused.add(node)
+            try:
+                await system.env.pause(node)
+                probe.start(node)
+                stopped = await system.env.state(node) == "paused"
+                await asyncio.sleep(ms / 1000)
+            finally:
+                probe.stop(node)
+                await system.env.resume(node)
+                system.paused.discard(node)
+            pauses.append({"node": node, "ms": ms, "stopped": stopped})
+            await asyncio.sleep(_gap_ms(system.target) / 1000)
+        if not pauses:
+            raise NoPrimary
+        return Done({"pauses": pauses}, probe.effect(any(p["stopped"] for p in pauses), {}))
+
+
+def _running_primary(system: System[CanPause, Database]) -> str | None:
+    """Return the primary of the first shard whose primary is known and runs."""
+    stopped = system.down | system.paused
+    primaries = system.target.topology().primaries
+    return next((node for node in primaries if node not in stopped), None)
+
+
+def _gap_ms(target: Database) -> int:
+    """Return the time from the end of a pause to the next one."""
+    return min((target.features.lease_ms or 0) // 2, MAX_GAP_MS)
+
+
+class Upgrade(Definition):
+    """Perform a rolling upgrade: restart each process with the next version of its software. The
+    order is the replicas, the primary (after a planned failover), then the other processes. Redis
+    and Valkey need `--option upgrade-to=PATH`."""
+
+    name = "upgrade"
+    traits = KILLING
+    tags = frozenset({"kills", "hands-over"})
+    requires = (
+        STARTS,
+        KILLS,
+        target_has(Upgradable, "upgrades"),
+        target_is(
+            "a version to upgrade to",
+            lambda target: target.features.upgradable,
+            "there is no version to upgrade to; pass --option upgrade-to=PATH",
+        ),
+    )
+    parameters = {
+        "between_ms": Parameter(
+            integer(0, 60_000), "the wait after each process; up to 500 ms", uniform(0, 500)
+        )
+    }
+    records = ("processes",)
+    measures = ("version",)
+    effective_if = "a process was restarted"
+    sentence = "{processes:were} upgraded to the next version"
+
+    def injection_ms(self, arguments: Arguments, target: Database) -> int:
+        return int(arguments["between_ms"]) * len(target.features.upgradable)
+
+    async def inject(self, system: System[CanKill, Upgradable], arguments: Arguments) -> Done:
+        """Upgrade the running processes. A killed process gets the new version on restart."""
+        env, target = system.env, system.target
+        if system.paused:
+            raise Skipped("a paused process cannot be stopped for the upgrade")
+        if not target.features.upgradable:
+            raise Skipped("there is no later version to upgrade to")
+        primaries = target.topology().primaries
+        nodes = sorted(env.nodes, key=primaries.__contains__)
+        others = [p for p in target.features.upgradable if p not in nodes]
+        version = target.upgrade()
+        upgraded: list[str] = []
+        failed: EnvironmentFailed | None = None
+        for process in (*nodes, *others):
+            if process in system.down:
+                continue
+            try:
+                await self._hand_over(process, system)
+                await env.kill(process)
+                await target.restart(process)
+            except EnvironmentFailed as e:  # the others must not stay behind
+                failed = e
+                continue
+            upgraded.append(process)
+            await asyncio.sleep(arguments["between_ms"] / 1000)
+        if failed is not None:
+            raise failed
+        return Done({"processes": upgraded}, Effect(bool(upgraded), {"version": version}))
+
+    @staticmethod
+    async def _hand_over(node: str, system: System[Any, Any]) -> None:
+        """Perform a planned failover if the node is a primary, as an operator would. Raises
+        `EnvironmentFailed`."""
+        target = system.target
+        shard = target.topology().of_node(node)
+        if not isinstance(target, HandsOver) or shard is None or shard.primary != node:
+            return
+        able = [replica for replica in shard.replicas if replica in system.up]
+        deadline = system.env.now() + HAND_OVER_TIMEOUT_NS
+        while able:  # a replica that was just started has to synchronize before
+            try:
+                await target.hand_over(able[0])
+                return
+            except EnvironmentFailed as e:
+                if "unknown command" in str(e).lower() and isinstance(target, Failover):
+                    await target.promote(able[0])  # Redis before 6.2
+                    await target.repoint(shard.nodes)
+                    return
+                if system.env.now() > deadline:
+                    raise
+            able.append(able.pop(0))
+            await asyncio.sleep(0.1)
+
+
+class PowerLoss(Definition):
+    """Simulate a power failure on one node's host; power returns when the fault is healed.
+
+    Unsynced writes are lost, and connections end without notice.
+    """
+
+    name = "power"
+    traits = replace(KILLING, disturbs=frozenset({"processes", "disks"}), preloads=True)
+    tags = frozenset({"kills", "restarts", "down"})
+    requires = (environment_can(CanCutPower, "simulate power failures"),)
+    parameters = {"victim": ANY_NODE}
+    records = ("nodes", "was_primary")
+    measures = ("nodes", "lost_bytes", "lost_names", "bypassed")
+    effective_if = "all processes on the hosts were dead"
+    sentence = "{nodes:list} lost power"
+
+    def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
+        """Return the victim's host or, if its loss is not tolerated, the first whose loss is."""
+        host = system.env.processes[victims.resolve(arguments["victim"], system)]
+        tolerated = [h for h in system.hosts if system.tolerated(system.on(h))]
+        if not tolerated:
+            raise Skipped("losing another host would exceed the target's fault tolerance")
+        return [host if host in tolerated else tolerated[0]]
+
+    async def inject(
+        self, system: System[CanCutPower, Database], arguments: Arguments
+    ) -> Injection:
+        hosts = self.hosts(system, arguments)
+        nodes = [process for host in hosts for process in system.on(host)]
+        was_primary = any(primary in nodes for primary in system.target.topology().primaries)
+        # A node that another fault has killed loses power too, but that fault restarts it.
+        to_restart = [node for node in nodes if node not in system.down]
+        discarded: dict[str, Any] = {}
+
+        async def heal() -> Effect:
+            restarted, effective = list(to_restart), bool(to_restart)
+            for node in restarted:
+                effective = effective and await system.env.state(node) == "dead"
+            await _restart_all(system, to_restart)
+            return Effect(effective, {"nodes": restarted, **discarded})
+
+        outage = Injection({"nodes": nodes, "was_primary": was_primary}, heal)
+        async with rolled_back_on_failure(outage):
+            system.down.update(nodes)
+            lost = await system.env.power_off(hosts)
+        if lost is not None:
+            discarded |= {"lost_bytes": lost.bytes, "lost_names": lost.names}
+            discarded |= {"bypassed": list(lost.bypassed)} if lost.bypassed else {}
+        return outage
+
+
+async def _restart_all(system: System[CanCutPower, Database], pending: list[str]) -> None:
+    """Restart the dead processes in `pending`, and remove those that run from the list. Raises
+    `EnvironmentFailed`, but only after trying all of them."""
+    failed: EnvironmentFailed | None = None
+    for node in list(pending):
+        try:
+            if await system.env.state(node) == "dead":
+                await system.target.restart(node)
+        except EnvironmentFailed as e:
+            failed = e
+        if await system.env.state(node) != "dead":
+            pending.remove(node)
+            system.down.discard(node)
+    if failed is not None:
+        raise failed
+
+
+class PowerLossOfAll(PowerLoss):
+    """Simulate a power failure on all hosts at once; power returns when the fault is healed."""
+
+    name = "power-all"
+    traits = replace(PowerLoss.traits, stops_everything=True)
+    parameters = {}
+
+    def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:
+        return system.hosts

@@ -1,0 +1,92 @@
+"""Every built-in fault is a complete definition, and is used only through that definition."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import string
+import subprocess
+import sys
+from importlib.metadata import EntryPoint, EntryPoints
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from harness import registry
+from harness.errors import EnvironmentFailed
+from harness.history.faults import has_tag
+from harness.history.sentences import did
+from harness.nemesis import catalogue
+from harness.nemesis.compound import Execution
+from harness.nemesis.definition import Definition
+from harness.nemesis.protocol import Effect
+
+# Fields that templates can use in addition to the recorded ones, and the fields behind them.
+DERIVED = {"victim": "node", "links": "node", "partition": "grudge"}
+EXAMPLES = {
+    "grudge": {"n1": ["n2"]},
+    "pauses": [{"node": "n1", "ms": 5}],
+    "way": "in",
+    **{name: ["n1", "n2"] for name in ("nodes", "paused", "processes")},
+}
+
+
+@pytest.mark.parametrize("name", registry.names(catalogue.GROUP))
+def test_a_definition_is_complete(name: str) -> None:
+    fault = registry.load(catalogue.GROUP, name)()
+    assert isinstance(fault, Definition)
+    assert fault.name == name
+    assert all((type(fault).__doc__, fault.effective_if, fault.requires))
+    assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
+    details = {field: EXAMPLES.get(field, 7) for field in fault.records}
+    assert not did(name, details).what.startswith("the fault ")
+    if "deferred" not in fault.tags:  # otherwise the trigger supplies fields
+        used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}
+        assert {DERIVED.get(field, field) for field in used} <= set(fault.records)
+
+
+def test_reading_a_history_loads_no_class_of_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    installed = EntryPoint("meteor", "no_such_module:Meteor", catalogue.GROUP)
+    entry_points = EntryPoints([*registry._all().select(group=catalogue.GROUP), installed])
+    monkeypatch.setattr(registry, "_all", lambda: entry_points)
+    for name in ("meteor", "no_such_module:Meteor"):
+        assert str(did(name, {"node": "n1"})) == f"the fault {name} began, node n1"
+        assert not has_tag(name, "kills")
+
+
+def test_the_core_faults_load_without_the_redis_plugin() -> None:
+    program = (
+        "import sys; sys.modules['harness.redis.faults'] = None\n"
+        "from harness.nemesis import catalogue\n"
+        "print(*(fault.name for fault in catalogue.named('all')))"
+    )
+    loaded = set(subprocess.check_output([sys.executable, "-c", program], text=True).split())
+    in_core = (f for f in catalogue.every() if type(f).__module__.startswith("harness.nemesis."))
+    assert loaded == {fault.name for fault in in_core}
+
+
+@pytest.mark.parametrize(
+    ("failing_step", "failing_heal"), list(itertools.product(range(3), range(4)))
+)
+def test_a_failed_step_heals_all_earlier_steps(failing_step: int, failing_heal: int) -> None:
+    healed: list[int] = []
+
+    def step(number: int) -> Any:
+        async def heal() -> Effect:
+            healed.append(number)
+            if number == failing_heal:
+                raise EnvironmentFailed("cannot heal")
+            return Effect(True, {})
+
+        async def act(run: Execution) -> None:
+            run.parts.append(heal)
+            if number == failing_step:
+                raise EnvironmentFailed("cannot inject")
+
+        return act
+
+    system: Any = SimpleNamespace()
+    with pytest.raises(EnvironmentFailed, match="cannot inject"):
+        asyncio.run(Execution(system, {}).run([step(number) for number in range(3)]))
+    assert healed == list(range(failing_step + 1))
