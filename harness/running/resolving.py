@@ -9,7 +9,8 @@ and nothing else by name.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -148,6 +149,15 @@ def _target(spec: Spec, kind: Any) -> Any:
     if features.by_command is None:
         raise UsageError(f"--command cannot be used with target {spec.target}; remove --target")
     return features.by_command
+
+
+def protocols_of(target: str, workloads: Iterable[str]) -> dict[str, str]:
+    """Return those of the workloads that a target supports, each with its `_protocol`."""
+    kind, supported = load(TARGETS, target), {}
+    for name in workloads:
+        with contextlib.suppress(UsageError):
+            supported[name] = _protocol(Spec(target=target, workload=name), kind)
+    return supported
 
 
 def _protocol(spec: Spec, target: type[Database]) -> str:

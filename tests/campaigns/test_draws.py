@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+from harness import Client, Database
 from harness.campaigns.hunt.generator import SpecGenerator
+from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
 from harness.hunting import hunting_of
 from harness.nemesis import catalogue
@@ -147,6 +149,25 @@ def test_a_target_that_can_not_be_run_is_refused() -> None:
         SpecGenerator("redis", 0)
     with pytest.raises(UsageError, match="needs at least two shards"):
         drawn("memorydb", 1, nemesis="move-slots", options={"shards": "1"})
+
+
+class WithoutClients(Database):
+    name = "store"
+
+    def process(self, node: str) -> ProcessSpec:
+        raise AssertionError("generating a spec must not start anything")
+
+
+class Store(WithoutClients):
+    clients = dict.fromkeys(["list-append", "register"], Client)
+
+
+def test_a_database_is_hunted_with_the_workloads_that_it_has_clients_for() -> None:
+    specs = drawn(f"{__name__}:Store", 30, environment="local")
+    assert {spec.workload for spec in specs} == {"list-append", "register"}
+    assert {(spec.keys, spec.value_size) for spec in specs} == {(None, None)}
+    with pytest.raises(UsageError, match="no client for any registered workload"):
+        drawn(f"{__name__}:WithoutClients", 1, environment="local")
 
 
 def test_a_target_says_which_claims_prove_nothing() -> None:

@@ -30,6 +30,7 @@ from harness.nemesis.protocol import Fault
 from harness.registry import load, names
 from harness.running.assembly import assemble
 from harness.running.plan import BRISK, incompatible
+from harness.running.resolving import protocols_of
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.streams import stream
 
@@ -106,10 +107,9 @@ class SpecGenerator:
         self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
         self._seed = seed  # of the next spec
-        without = {APPLICATION, *self._hunting.lacks}
-        known = [name for name in names("harness.workloads") if name not in without]
-        every = list(dict.fromkeys([*self._hunting.workloads, *known]))
-        self._workloads = [fixed["workload"]] if "workload" in fixed else every
+        self._workloads = self._find_workloads()
+        # A `Client` has abstract operations only; a protocol's binding also offers old keys.
+        self._has_old_keys = bool(protocols_of(target, ["register"]).get("register"))
         self._faults = {fault.name: fault for fault in catalogue.every()}
         self._pace = _pace_for(self._hunting, self._fixed)
         waits = WAITS if self._fixed["environment"] == SIMULATED else REAL_WAITS
@@ -148,7 +148,22 @@ class SpecGenerator:
                 return spec
         raise error
 
-    # --- available faults and scenarios
+    # --- available workloads, faults and scenarios
+
+    def _find_workloads(self) -> list[str]:
+        """Return the workloads that the target has clients for, its preferred ones first. Raises
+        `UsageError` if there are none."""
+        if "workload" in self._fixed:
+            return [self._fixed["workload"]]
+        target, excluded = self._fixed["target"], {APPLICATION, *self._hunting.lacks}
+        registered = [name for name in names("harness.workloads") if name not in excluded]
+        supported = list(protocols_of(target, [*self._hunting.workloads, *registered]))
+        if not supported:
+            raise UsageError(
+                f"target {target} has no client for any registered workload: pass --workload, or "
+                "add one to the `clients` of the target's class"
+            )
+        return supported
 
     def _find_faults_dropping_options(self) -> Mapping[str, Sequence[Fields]]:
         """Call `_find_faults`, and drop the hunt's own options if the target rejects them."""
@@ -227,7 +242,7 @@ class SpecGenerator:
             merged.setdefault(
                 "time_limit_s", _paced_time_limit(nemesis, faults, interval_s, cycles)
             )
-        if merged["workload"] == "register":
+        if merged["workload"] == "register" and self._has_old_keys:
             merged.setdefault("keys", OLD_KEYS)
         return Spec(**merged)
 
