@@ -1,271 +1,49 @@
-"""The engine of a hunt: the same runs in whatever order they end, and nothing lost."""
+"""The loop that executes jobs: capacity, resuming, and jobs that depend on earlier results."""
 
 from __future__ import annotations
 
-import json
 import random
-import time
-from collections.abc import Callable
-from concurrent.futures import BrokenExecutor, ThreadPoolExecutor
-from pathlib import Path
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
-from harness.campaigns.engine import Executor
-from harness.campaigns.hunt.campaign import LOG, STATE, Hunt, HuntOptions, HuntState
-from harness.campaigns.hunt.generator import SpecGenerator
-from harness.campaigns.outcome import Outcome, Signature
-from harness.errors import UsageError
-from harness.spec import Spec
-
-LOST = ("linearizable", "a write is lost")
+from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.repeat import run_seeds
+from tests.support.exploration import seeds
 
 
-class Listener:
-    def __init__(self) -> None:
-        self.groups: list[str] = []
+@pytest.mark.parametrize("seed", seeds(5))
+def test_every_job_that_is_not_completed_runs_once_within_the_capacity(seed: int) -> None:
+    rng = random.Random(seed)
+    capacity, lag = rng.randint(1, 6), rng.randint(1, 8)
+    completed = set(rng.sample(range(40), rng.randint(0, 40)))
+    started: list[int] = []
+    results: dict[int, int] = {}
 
-    def on_progress(self, found: HuntState, shrinking: int) -> None:
-        pass
+    def jobs() -> Iterator[Job[int] | None]:
+        for number in range(40):
+            while number >= lag and number - lag not in {*completed, *results}:
+                yield None
+            yield Job(number, partial(pow, number, 2))
 
-    def on_group(self, group, report: Path) -> None:
-        self.groups.append(group.what)
+    def on_start(number: int) -> None:
+        started.append(number)
+        assert len(started) - len(results) <= capacity
 
-
-class Scripted(ThreadPoolExecutor):
-    """Answers for runs, after random times."""
-
-    def __init__(self, count: int, answer: Callable[[Spec], Outcome], seed: int = 0) -> None:
-        super().__init__(count)
-        self._answer = answer
-        self._rng = random.Random(seed)
-
-    def submit(self, call):
-        _, spec = call.args
-
-        def run() -> tuple[Outcome, bytes]:
-            time.sleep(self._rng.random() / 300)
-            return self._answer(spec), b""
-
-        return super().submit(run)
+    with ThreadPoolExecutor(8) as pool:
+        executor = Executor(pool.submit, lambda: capacity)
+        for number, future in execute(jobs(), executor, completed=completed, on_start=on_start):
+            results[number] = future.result()
+    assert started == [number for number in range(40) if number not in completed]
+    assert results == {number: number**2 for number in started}
 
 
-class Counting:
-    """Draws nothing but seeds."""
-
-    seed = 0
-
-    def is_ready(self) -> bool:
-        return True
-
-    def next(self) -> Spec:
-        self.seed += 1000
-        return Spec(seed=self.seed)
-
-    def record(self, number, spec, reached) -> None:
-        pass
-
-
-def outcome(spec: Spec) -> Outcome:
-    """A third of the runs violate something."""
-    wrong = spec.seed // 1000 % 3 == 0
-    return Outcome(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
-
-
-def hunt(
-    folder: Path,
-    count: int = 3,
-    answer=outcome,
-    seed: int = 0,
-    found: HuntState | None = None,
-    **asked,
-) -> HuntState:
-    if found is None:
-        asked = {"runs": 30, "shrinks": False, **asked}
-        found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **asked))
-    folder.mkdir(exist_ok=True)
-    with Scripted(count, answer, seed) as executor:
-        return Hunt(found, folder, Counting(), Listener()).run(
-            Executor(executor.submit, lambda: count)
-        )
-
-
-def runs(folder: Path) -> dict[int, int]:
-    """Return the seed of each run by its number."""
-    lines = [json.loads(line) for line in (folder / LOG).read_text().splitlines()]
-    assert len(lines) == len({line["number"] for line in lines})
-    return {line["number"]: line["outcome"]["spec"]["seed"] for line in lines}
-
-
-def test_a_hunt_is_the_same_however_many_run_and_whoever_ends_first(tmp_path: Path) -> None:
-    one = hunt(tmp_path / "one", count=1)
-    many = hunt(tmp_path / "many", count=6, seed=1)
-    assert runs(tmp_path / "one") == runs(tmp_path / "many")
-    assert sorted(runs(tmp_path / "one")) == list(range(30))
-    assert one.verdicts == many.verdicts == {"valid": 20, "invalid": 10, "unknown": 0}
-    assert [(group.what, group.times) for group in many.groups] == [
-        ("linearizable: a write is lost", 10)
-    ]
-    assert many.exit_code == 1
-
-
-def failing(*signatures: Signature, with_ids: bool = True):
-    """Return what makes the runs fail with these signatures in turn."""
-
-    def answer(spec: Spec) -> Outcome:
-        its = signatures[spec.seed // 1000 % len(signatures)]
-        return Outcome(spec=spec, verdict=False, violations=[(its.claim, its.kind)],
-                       signatures=[its] if with_ids else [])  # fmt: skip
-
-    return answer
-
-
-AT_THE_END = Signature(
-    claim="linearizable",
-    id="lost-write",
-    kind="acknowledged writes are missing from the last reads",
-)
-AFTER_FAILOVER = Signature(
-    claim="linearizable", id="lost-write",
-    kind="a new or restarted primary lacks what was there before",
-)  # fmt: skip
-UNEXPLAINED = "no order of the operations explains the answers"
-DUPLICATED = Signature(claim="linearizable", id="duplicated-write", kind=UNEXPLAINED)
-ABORTED = Signature(claim="linearizable", id="aborted-read", kind=UNEXPLAINED)
-
-
-def test_failures_are_grouped_by_id_and_cause(tmp_path: Path) -> None:
-    crashes = [Signature(claim="crashes", id="crash", kind="crash", cause=c) for c in "ab"]
-    answer = failing(AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED, *crashes)
-    found = hunt(tmp_path, answer=answer, runs=12)
-    assert {group.folder: group.times for group in found.groups} == {
-        "linearizable-lost-write": 4, "linearizable-duplicated-write": 2,
-        "linearizable-aborted-read": 2, "crashes-crash-a": 2, "crashes-crash-b": 2,
-    }  # fmt: skip
-
-
-def test_a_hunt_without_ids_is_resumed_with_its_groups(tmp_path: Path) -> None:
-    """c9740fa9 wrote no ids, and had one group for each kind."""
-    signatures = AT_THE_END, AFTER_FAILOVER, DUPLICATED, ABORTED
-    before = hunt(tmp_path, answer=failing(*signatures, with_ids=False), runs=8)
-    stored = json.loads((tmp_path / STATE.name).read_text())
-    stored["asked"]["runs"] = 16
-    for group in stored["groups"]:
-        del group["id"], group["cause"], group["by_kind"]
-    (tmp_path / STATE.name).write_text(json.dumps(stored))
-    after = hunt(tmp_path, answer=failing(*signatures), found=STATE.read(tmp_path))
-    assert "linearizable-no-order-of-the-operations-explains-the-answers" in {
-        group.folder for group in before.groups
-    }
-    assert [(g.folder, g.kind, g.times) for g in after.groups] == [
-        (g.folder, g.kind, 2 * g.times) for g in before.groups
-    ]
-    assert {group.id for group in after.groups} == {"lost-write", "not-linearizable"}
-    assert len({group.what for group in after.groups}) == 3
-
-
-def guided(folder: Path, count: int, runs: int, reaches: bool = True, **given) -> dict[int, object]:
-    """Hunt with the real draws, where each fault is a point; return the runs by their numbers."""
-
-    def answer(spec: Spec) -> Outcome:
-        return Outcome(spec=spec, verdict=True, reached=spec.nemesis.split(",") * reaches)
-
-    folder.mkdir(exist_ok=True)
-    found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=runs))
-    with Scripted(count, answer, count) as executor:
-        Hunt(
-            found,
-            folder,
-            SpecGenerator("memorydb" if given else "redis-model", 3, given),
-            Listener(),
-        ).run(Executor(executor.submit, lambda: count))
-    lines = map(json.loads, (folder / LOG).read_text().splitlines())
-    return {line["number"]: line["outcome"]["spec"] for line in lines}
-
-
-def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_a_break(tmp_path) -> None:
-    alone = guided(tmp_path / "alone", 1, 160)
-    assert guided(tmp_path / "many", 30, 160) == alone
-    guided(tmp_path / "resumed", 5, 120)
-    assert guided(tmp_path / "resumed", 3, 160) == alone
-    assert guided(tmp_path / "blind", 1, 160, reaches=False) != alone
-
-
-def test_so_are_they_where_the_last_trials_are_refused(tmp_path: Path) -> None:
-    assert guided(tmp_path / "many", 64, 70, nodes=1) == guided(tmp_path / "one", 1, 70, nodes=1)
-
-
-def test_a_hunt_that_was_killed_goes_on_and_loses_nothing(tmp_path: Path) -> None:
-    """Its last line is torn, and one of the runs before has not ended."""
-    whole, killed = tmp_path / "whole", tmp_path / "killed"
-    hunt(whole)
-    hunt(killed, runs=12)
-    lines = (killed / LOG).read_text().splitlines()
-    kept = [line for line in lines if json.loads(line)["number"] != 5][:-1]
-    (killed / LOG).write_text("\n".join([*kept, lines[0][:40]]))
-    made: list[int] = []
-
-    def counted(spec: Spec) -> Outcome:
-        made.append(spec.seed)
-        return outcome(spec)
-
-    found = STATE.read(killed)
-    assert found.asked.runs == 12
-    found.asked = HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=30, shrinks=False)
-    done = hunt(killed, answer=counted, found=found)
-    assert len(made) == 30 - len(kept)
-    assert runs(killed) == runs(whole)
-    assert done.verdicts == STATE.read(whole).verdicts
-    assert done.groups[0].times == 10
-    commands = (killed / done.groups[0].folder / "again.txt").read_text().splitlines()
-    assert len(commands) == 10
-
-
-def test_a_run_that_always_kills_its_process_is_one_without_a_verdict(tmp_path: Path) -> None:
-    def dying(spec: Spec) -> Outcome:
-        if spec.seed // 1000 == 3:
-            raise BrokenExecutor("its process ended: SIGKILL")
-        return outcome(spec)
-
-    found = hunt(tmp_path, answer=dying, runs=5)
-    assert found.verdicts == {"valid": 4, "invalid": 0, "unknown": 1}
-    assert found.error == "BrokenExecutor: its process ended: SIGKILL"
-
-
-def test_the_budget(tmp_path: Path) -> None:
-    assert hunt(tmp_path / "a", runs=None, for_s=6.0, count=1).runs == 6
-    first = hunt(tmp_path / "b", until_invalid=True, count=1)
-    assert (first.runs, first.groups[0].number, first.groups[0].spent_s) == (3, 2, 3.0)
-
-
-def test_what_no_run_can_do_ends_the_hunt_and_what_one_can_not_does_not(tmp_path: Path) -> None:
-    def refused(spec: Spec) -> Outcome:
-        raise UsageError("--option x: no such option")
-
-    with pytest.raises(UsageError, match="no such option"):
-        hunt(tmp_path / "a", answer=refused)
-
-    def some(spec: Spec) -> Outcome:
-        return refused(spec) if spec.seed // 1000 == 4 else outcome(spec)
-
-    found = hunt(tmp_path / "b", answer=some, count=1, runs=5)
-    assert found.verdicts == {"valid": 3, "invalid": 1, "unknown": 1}
-
-
-def test_without_a_verdict_nothing_is_proved(tmp_path: Path) -> None:
-    def unknown(spec: Spec) -> Outcome:
-        return Outcome(spec=spec, verdict="unknown", error="it did not start")
-
-    assert hunt(tmp_path, answer=unknown, runs=3).exit_code == 2
-
-
-@pytest.mark.parametrize(
-    ("text", "said"),
-    [(None, "cannot read hunt.json"), ("{", "is not a valid state file"),
-     ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness")],
-)  # fmt: skip
-def test_a_folder_that_is_no_hunt_is_refused(tmp_path: Path, text: str | None, said: str) -> None:
-    if text is not None:
-        (tmp_path / STATE.name).write_text(text)
-    with pytest.raises(UsageError, match=said):
-        STATE.read(tmp_path)
+def test_a_series_starts_no_run_before_the_previous_result_is_consumed() -> None:
+    started: list[int] = []
+    for _ in run_seeds(started.append, 7, None):
+        if started[-1] == 9:
+            break
+    assert started == [7, 8, 9]
+    assert list(run_seeds(str, -1, 2)) == ["-1", "0"]

@@ -17,7 +17,7 @@ from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
 from harness.serve.app import application
-from tests.campaigns.test_page import write_hunt
+from tests.campaigns.hunt.test_page import write_hunt
 from tests.redis.bench.test_bench import results as benchmarks
 from tests.support.browsing import Page
 

@@ -14,7 +14,7 @@ from harness.printing import as_shown
 from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
-from tests.campaigns.test_page import write_hunt
+from tests.campaigns.hunt.test_page import write_hunt
 from tests.redis.bench.test_bench import results as benchmarks
 from tests.report.conftest import serving
 from tests.support import hostile
