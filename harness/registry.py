@@ -2,7 +2,8 @@
 
 Groups are `harness.targets`, `harness.environments`, `harness.faults`, `harness.workloads` and
 `harness.models`, and for protocol plug-ins `harness.bindings` and `harness.workers`.
-The entry points of `harness.options` name declarations instead, see there.
+The entry points of `harness.options` name declarations instead, see there; environments load
+further groups, see `environments.plugins`.
 """
 
 from __future__ import annotations

@@ -22,6 +22,8 @@ from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 
+EXECUTABLES = "harness.executables"
+
 
 class Executable(NamedTuple):
     """A server's program.
@@ -84,12 +86,15 @@ class Rewriter(Protocol):
 
 
 def executables() -> dict[str, Executable]:
-    return _load_all("harness.executables")
+    return _load_all(EXECUTABLES)
 
 
 def executable(kind: str) -> Executable:
     """Return a registered program, or else the program of that name on the PATH."""
-    return executables().get(kind) or Executable(kind, partial(_on_path, kind))
+    if kind not in registry.names(EXECUTABLES):
+        return Executable(kind, partial(_on_path, kind))
+    found: Executable = registry.load(EXECUTABLES, kind)
+    return found
 
 
 def _on_path(name: str, given: str | None) -> Path:

@@ -41,8 +41,8 @@ SENTINEL_PORT = 26379
 PROBE_S = 2.0
 _NO_REPLY = (rx.RedisError, OSError, ValueError)  # redis-py raises ValueError for a malformed MOVED
 START_S = 25  # what a container may need before its server answers, on a busy machine
-AGAIN_S = 0.5  # asking all of them costs time that their servers need to start
-Kind = Literal["node", "sentinel", "refusing"]  # the login
+AGAIN_S = 0.5  # polling takes CPU time from the servers that are starting
+Kind = Literal["node", "sentinel", "refusing"]  # refusing: the server rejects the login
 _ANNOUNCE_QUERIES = (
     ("CLUSTER", "NODES"),
     ("CONFIG", "GET", "replica-announce-ip"),
@@ -52,12 +52,12 @@ _ANNOUNCE_QUERIES = (
 
 def find(containers: Sequence[Any], port: int | None, credentials: Credentials) -> Found:
     """Return the roles of running containers. Raises `UsageError` if none is a node."""
-    with ThreadPoolExecutor() as pool:  # whoever is out of reach takes seconds
-        asked = list(pool.map(lambda c: _kind_within(c, port, credentials), containers))
-    refusing = [c for c, (kind, _) in zip(containers, asked, strict=True) if kind == "refusing"]
-    others = [c for c, (kind, _) in zip(containers, asked, strict=True) if kind is None]
+    with ThreadPoolExecutor() as pool:  # an unreachable container takes seconds
+        kinds = list(pool.map(lambda c: _kind_within(c, port, credentials), containers))
+    refusing = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind == "refusing"]
+    others = [c for c, (kind, _) in zip(containers, kinds, strict=True) if kind is None]
     nodes, sentinels = (
-        [Server(c, its) for c, (kind, its) in zip(containers, asked, strict=True) if kind == wanted]
+        [Server(c, its) for c, (kind, its) in zip(containers, kinds, strict=True) if kind == wanted]
         for wanted in ("node", "sentinel")
     )
     _check_logins(refusing, nodes, credentials)
@@ -87,7 +87,7 @@ def find(containers: Sequence[Any], port: int | None, credentials: Credentials) 
 def _kind_within(
     container: Any, port: int | None, credentials: Credentials
 ) -> tuple[Kind | None, int]:
-    """Return what answers in a container, and its port."""
+    """Return the kind of server in a container, and its port."""
     ports = [port] if port is not None else candidate_ports(container)
     ends = [(at, p) for at in addresses_of(container) for p in (*ports, SENTINEL_PORT)]
     try:
@@ -116,8 +116,8 @@ def _check_logins(
 def _watched(
     nodes: Sequence[Server], sentinels: Sequence[Server], credentials: Credentials
 ) -> list[Server]:
-    """Return the nodes that the Sentinels watch; tell of others. Raises `UsageError` if they belong
-    to several primaries."""
+    """Return the nodes that the Sentinels monitor, and report ignored containers. Raises
+    `UsageError` if the nodes belong to several primaries."""
     primaries = {
         n: hosts for each in sentinels for n, hosts in _monitored_primaries(each, credentials)
     }
@@ -132,16 +132,16 @@ def _watched(
             "the containers of one primary and its replicas"
         )
     watched = next(iter(ours.values()), [])
-    told = nodes if watched else sentinels
+    candidates = nodes if watched else sentinels
     why = "which no Sentinel monitors" if watched else "a Sentinel that monitors other servers"
-    for each in told:
+    for each in candidates:
         if each not in watched:
             echo(f"ignoring container {each.container.name}, {why}", err=True)
     return watched
 
 
 def _is_monitored(node: Server, credentials: Credentials) -> bool:
-    """Return whether Sentinels listen at a node, as they do at all that they watch."""
+    """Return whether a node has subscribers to the channel that all Sentinels use."""
     for address in addresses_of(node.container):
         with (
             contextlib.suppress(*_NO_REPLY),
@@ -196,8 +196,8 @@ def _replicating_with(container: Any, port: int, credentials: Credentials) -> li
 def _answering(
     ends: Sequence[Address], credentials: Credentials, *, by: float
 ) -> tuple[Kind | None, int]:
-    """Return what answers, if anything does, and on which port. One that has only just been started
-    is asked again until that time, in seconds since 1970. Raises `AuthenticationError`."""
+    """Return the kind of the first server that responds, and its port. Poll until the Unix time
+    `by`, as the server may be starting. Raises `AuthenticationError`."""
     while ends:
         for end in ends:
             kind = _kind_of(end, credentials)
@@ -217,8 +217,8 @@ def _logins(credentials: Credentials) -> Iterator[Credentials]:
 
 
 def _kind_of(address: Address, credentials: Credentials) -> Kind | None:
-    """Return what answers at an address, if it is Redis or Valkey. Raises `AuthenticationError` for
-    one that refuses the login."""
+    """Return the kind of server at an address; None if it is neither Redis nor Valkey. Raises
+    `AuthenticationError` if the server rejects the login."""
     refused = rx.AuthenticationError()
     for login in _logins(credentials):
         client = _client(address, login)

@@ -24,14 +24,14 @@ from harness.redis.resp import MAP_TYPES, STRING_TYPES, Tree, encode_tree, parse
 BETWEEN: Final = rb"(:| |,port=|\r\nmaster_port:)"
 FIELDS: Final = ((b"ip", b"port"), (b"ip", b"tls-port"), (b"master-host", b"master-port"))
 SAME_HOST: Final = (b"ip", b"endpoint", b"hostname")
-OF_SENTINELS: Final = re.compile(rb"[+-][a-z-]+")  # channels
+SENTINEL_CHANNEL: Final = re.compile(rb"[+-][a-z-]+")
 REDIRECTIONS: Final = (b"-MOVED ", b"-ASK ", b"-REDIRECT ")
 HOST_NAME: Final = rb"(?:(@\d+,)[^\s,]+)?"  # after the port in CLUSTER NODES
 MESSAGES: Final = (b"message", b"pmessage")
 
 
 class Names:
-    """The public addresses of servers, by those that the servers know."""
+    """Maps the addresses that servers announce to the proxy's; a `plugins.Rewriter`."""
 
     def __init__(self) -> None:
         self._public: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
@@ -53,7 +53,8 @@ class Names:
         if reply[:1] == b"-" and not reply.startswith(REDIRECTIONS):
             return reply
         part, end = parse_tree(reply, 0)
-        if end < len(reply) or _is_of_users(part):  # after attributes, which no server sends here
+        # Trailing data follows attributes, which no server sends in these replies.
+        if end < len(reply) or _is_user_message(part):
             return reply
         return encode_tree(self._changed(part, self._own.get(process, b"")))
 
@@ -124,10 +125,10 @@ def _is_text(value: object) -> bool:
     return isinstance(value, bytes)
 
 
-def _is_of_users(part: Tree) -> bool:
-    """Return whether it is a message of an application, and of no Sentinel."""
+def _is_user_message(part: Tree) -> bool:
+    """Return whether a reply is a Pub/Sub message from an application, not from a Sentinel."""
     _, parts = part
     if not isinstance(parts, list) or not parts or parts[0][1] not in MESSAGES:
         return False
     channel = parts[-2][1]
-    return not (isinstance(channel, bytes) and OF_SENTINELS.fullmatch(channel))
+    return not (isinstance(channel, bytes) and SENTINEL_CHANNEL.fullmatch(channel))
