@@ -1,4 +1,4 @@
-"""The last phases: the target's transaction log, and what processes say in theirs."""
+"""The phases after the last write: probes of the nodes, the audit, and the search for crashes."""
 
 from __future__ import annotations
 
@@ -11,15 +11,26 @@ from harness.running.crashes import exits_and_crashes
 from harness.running.invariants import broken_in
 
 
+async def ask_nodes(run: RunContext) -> None:
+    """Run the probes that compare the nodes, and record what was watched during the run."""
+    run.begin("ask-nodes", "comparing the data on all nodes")
+    await run.probes.check_routes([node for _, _, node in run.primaries.changes])
+    await run.probes.compare_replicas()
+    await run.probes.record_takeovers()
+    for event in run.primaries.events():
+        run.note(event)
+    await run.probes.record_doubts()
+
+
 async def audit(run: RunContext) -> None:
-    """Read the transaction log of a target that has one, and note how clocks went."""
+    """Record the database's transaction log and the error of its clocks, if it has the probes."""
     run.begin("audit")
     await run.probes.audit()
 
 
 async def look_for_crashes(run: RunContext) -> None:
     """Record unexpected exits, crashes, alarms in the logs, and the end of the run."""
-    logs = await _logs(run)  # which notices more ends of processes
+    logs = await _logs(run)  # reading them may reveal more exits
     features, bug = run.target.features, run.spec.bug
     if bug is not None and (hits := run.probes.bug_hits(logs)) is not None:
         run.note(BugHit(bug=bug, hits=hits))

@@ -112,7 +112,7 @@ async def _attend(run: RunContext, child: _Child) -> None:
     said, told = asyncio.ensure_future(reader.read()), None
     try:
         while not said.done():
-            run.primaries.see()
+            run.primaries.update()
             now = run.target.topology()
             if now != told:
                 writer.write(msgspec.json.encode(now.shards) + b"\n")

@@ -1,4 +1,4 @@
-"""What the phases of a run share: its parts, its clock, its history, and what is to be undone."""
+"""The state that the phases of a run share: its parts, clock, history and cleanup."""
 
 from __future__ import annotations
 
@@ -22,10 +22,15 @@ from harness.workloads.values import Values
 
 
 class RunContext:
-    """The state of a run. `keys`: those used so far, in order of first use; `owns_keys`: nobody
-    else uses them, so they may be deleted. `undo`: the ends of what phases have begun, called in
-    reverse order when the run ends, however it ends. `tried`: by node, how many writes were tried
-    to see whether it takes any. `probes`: those that the database offers."""
+    """The state of a run.
+
+    Attributes:
+        keys: The keys used so far, in order of first use.
+        owns_keys: Whether no other program uses these keys, so that they may be deleted.
+        undo: The cleanup of each phase; runs in reverse order, however the run ends.
+        tried: The number of writes that `Probes.await_writes` sent, by node.
+        probes: The probes that the database offers.
+    """
 
     def __init__(self, parts: Parts, folder: Run, listeners: Sequence[Listener] = ()) -> None:
         self.parts, self.folder = parts, folder
@@ -51,11 +56,11 @@ class RunContext:
         self.primaries = Primaries(parts.env, parts.target, self.probes, self.now)
 
     def begin(self, phase: str, doing: str = "") -> None:
-        """Tell listeners of a phase. `doing`: see `PhaseBegan`."""
+        """Notify listeners that a phase starts. `doing`: see `PhaseBegan`."""
         self.emit(PhaseBegan(phase, doing))
 
     def tell(self, text: str) -> None:
-        """Tell people what they must know at once."""
+        """Show a message to the user immediately."""
         self.emit(Message(text))
 
     # --- the history
@@ -72,7 +77,7 @@ class RunContext:
 
     def open_history(self) -> None:
         """Begin to record."""
-        self._recorder = Recorder(self.folder.history, self.primaries.see, self.emit)
+        self._recorder = Recorder(self.folder.history, self.primaries.update, self.emit)
 
     def begin_time(self) -> None:
         """The clients begin now: times count from here."""

@@ -43,8 +43,8 @@ async def drive(run: RunContext) -> None:
     limit = seconds(run.spec.time_limit_s)
     # Faults are healed in time also while clients still wait for an answer.
     faults = TimeLimit(planned(run.parts.plan.faults, limit), limit + HEAL_NS)
-    run.undo.push_async_callback(run.primaries.stop_asking)
-    run.primaries.begin_asking()
+    run.undo.push_async_callback(run.primaries.stop_polling)
+    run.primaries.start_polling()
     if apart is None:
         run.faults_left = await _interpret(run, TimeLimit(_operations(run), limit), faults=faults)
         return

@@ -40,7 +40,7 @@ async def heal(run: RunContext) -> None:
     if run.faults or run.spec.max_recovery_s is not None:
         settled, error = await _recover(run)
         run.note(settled, error)
-    await run.primaries.stop_asking()
+    await run.primaries.stop_polling()
 
 
 async def _end_faults(run: RunContext) -> None:

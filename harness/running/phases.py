@@ -11,9 +11,8 @@ from harness.history.events import Noted
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.running.asking import ask_nodes
 from harness.running.assembly import Parts
-from harness.running.auditing import audit, look_for_crashes
+from harness.running.auditing import ask_nodes, audit, look_for_crashes
 from harness.running.context import RunContext
 from harness.running.driving import drive, play, read_again
 from harness.running.healing import heal

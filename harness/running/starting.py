@@ -1,4 +1,4 @@
-"""The phases before the clients' time begins: start, prepare and connect."""
+"""The phases before the clients start (start, prepare, connect), and their cleanup."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ import contextlib
 import shutil
 from collections.abc import Callable
 
-from harness.environments.protocol import CanStart, Preloads
+from harness.environments.protocol import CanCutClients, CanPartition, CanStart, Preloads
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, HistoryError, Unreachable
+from harness.history.events import invoked as invocation_of
+from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import counted
+from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.record import record_of, volatile
-from harness.running.stopping import give_back
 from harness.workloads.base import Prepared
 
 PREPARE_TIMEOUT_S = 10.0
@@ -50,7 +52,7 @@ def begin_recording(run: RunContext) -> None:
 
 
 def _ending_history(run: RunContext) -> Callable[..., None]:
-    """Return what closes the history; an error of the run is told before one of the file."""
+    """Return a callback that closes the history, without masking an error of the run."""
 
     def close(kind: type[BaseException] | None, *_: object) -> None:
         with contextlib.suppress(*[HistoryError] if kind is not None else []):
@@ -60,10 +62,10 @@ def _ending_history(run: RunContext) -> Callable[..., None]:
 
 
 async def prepare(run: RunContext) -> None:
-    """Ask the servers what the workload must know."""
+    """Let the workload and the write concern query the server for what it supports."""
     run.undo.push_async_callback(_release, run)
     workload = run.workload
-    shard = run.target.topology().shards[0]  # the nodes of all shards are of one version
+    shard = run.target.topology().shards[0]  # the nodes of all shards run the same version
     if isinstance(workload, Prepared):
         await run.probes.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
     if run.concern is not None:
@@ -71,8 +73,8 @@ async def prepare(run: RunContext) -> None:
 
 
 async def connect(run: RunContext) -> None:
-    """Connect the clients, if that takes time: in a simulation it takes none of this machine, and
-    is a part of what a seed tests."""
+    """Connect the clients ahead of the time limit. In a simulation, connecting is instead part of
+    what a seed tests."""
     if not run.env.simulated and run.spec.client_processes is None:
         run.begin("connect", f"connecting {run.spec.concurrency} clients")
         await run.clients.connect()
@@ -81,5 +83,21 @@ async def connect(run: RunContext) -> None:
 async def _release(run: RunContext) -> None:
     await run.clients.close()
     if not isinstance(run.env, CanStart):
-        await shielded(give_back(run))
+        await shielded(_clean_up(run))
     run.begin("stop")
+
+
+async def _clean_up(run: RunContext) -> None:
+    """Leave servers that the harness did not start as they were, even after an interrupt: heal
+    all faults, then delete the run's keys."""
+    for ended in run.nemesis.healing():
+        f, value = invocation_of(ended)
+        done = await run.nemesis.invoke(Op(0, run.now(), "invoke", NEMESIS, f, value))
+        if done.error is not None:
+            run.tell(f"could not heal the fault {ended.fault}: {done.error}")
+    if run.faults and isinstance(run.env, CanPartition | CanCutClients):
+        with contextlib.suppress(EnvironmentFailed):
+            await run.parts.system.network.heal()
+    if run.owns_keys:
+        keys = [*run.keys, *run.workload.other_keys()]
+        await run.probes.delete_keys(keys, key_prefix(run.env, run.folder.path))

@@ -58,8 +58,8 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     model = model_of_commands(run.target.describe().version)
     found = await beside(run, env)
     observer = run.undo.enter_context(observing(run))
-    run.undo.push_async_callback(run.primaries.stop_asking)
-    run.primaries.begin_asking()
+    run.undo.push_async_callback(run.primaries.stop_polling)
+    run.primaries.start_polling()
     run.recorder.hold()
     polling = asyncio.create_task(_poll_primaries(run, env))
     last: Last = nothing_last
@@ -82,7 +82,7 @@ async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
     application's address to the current primary."""
     routed_to: str | None = None
     while True:
-        run.primaries.see()
+        run.primaries.update()
         primary = next(iter(run.target.topology().primaries), None)
         if has_one_address(run.target) and primary not in (None, routed_to):
             with contextlib.suppress(EnvironmentFailed):
@@ -143,7 +143,7 @@ async def write(
     with _rare_collections():
         recording = operations(
             file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
-            primaries=run.primaries.changes, said=run.primaries.said, whole=run.spec.keep_values,
+            primaries=run.primaries.changes, said=run.primaries.roles, whole=run.spec.keep_values,
             last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
             check=check,
         )  # fmt: skip

@@ -252,7 +252,7 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
         probes=SimpleNamespace(ask_primary=ask_primary),
         target=SimpleNamespace(topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")])),
         begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
-        folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), said=()),
+        folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), roles=()),
         spec=SimpleNamespace(keep_values=False), recorder=SimpleNamespace(release=found.extend),
     )  # fmt: skip
     env = SimpleNamespace(end_recording=end_recording)
