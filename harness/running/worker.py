@@ -171,11 +171,13 @@ class Worker:
             raise ConnectFailed("no shard has all keys of the operation")
         if op.node is not None:
             return _node_in_shard(op.node, shard, topology)
-        stale = self._stale_primary(shard, op)
+        stale = self._stale_primary(shard, op) if shard.rival else None
         if stale is not None:
             sometimes("a client read at a second node that claims to be the primary")
             return stale
         known = self._primaries.get(shard.name)
+        if known is not None and known == shard.primary:
+            return known
         node = known if self._options.sticky and known is not None else shard.primary or known
         node = node or self._leaderless_node(shard)
         if node is None:

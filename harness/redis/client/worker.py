@@ -7,6 +7,8 @@ count double. It follows one MOVED or ASK, because these prove that nothing was 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Coroutine
+from functools import partial
 from typing import Any
 
 import redis.exceptions as rx
@@ -27,13 +29,10 @@ class RedisClient(Client):
 
     def __init__(self, connection: RedisConnection, apply: Apply) -> None:
         self.connection = connection
-        self._apply = apply
+        self.invoke = partial(apply, connection)  # type: ignore[method-assign,assignment]
 
     async def open(self) -> None:
         await self.connection.open()
-
-    async def invoke(self, op: Op, /) -> Op:
-        return await self._apply(self.connection, op)
 
     async def close(self) -> None:
         await self.connection.close()
@@ -79,14 +78,13 @@ class RedisWorker(Worker):
         made: RedisConnection = self._database.open_to(node, self._options.host, readonly=readonly)
         return made
 
-    def _is_open(self, client: Client) -> bool:
-        assert isinstance(client, RedisClient)
-        return client.connection.is_open
+    def _is_open(self, client: Any) -> bool:
+        return client.connection.is_open  # type: ignore[no-any-return]
 
-    async def _route(self, op: Op) -> str:
+    def _route(self, op: Op) -> Coroutine[Any, Any, str]:  # not async, to save a frame
         if self._guide is not None and op.node is None:
-            return await self._guide.primary_for(self._options.keys_of(op))
-        return await Worker._route(self, op)
+            return self._guide.primary_for(self._options.keys_of(op))
+        return Worker._route(self, op)
 
     def _forget_route(self, op: Op, node: str | None) -> None:
         if self._guide is None:
