@@ -28,7 +28,15 @@ from harness.workloads.base import WorkloadOptions
 
 DOCS = Path(__file__).resolve().parent
 ROOT = DOCS.parent
-EXAMPLES = ("hello.py", "highest.py", "reset.py", "my_server.py", "environment.py", "live_rate.py")
+EXAMPLES = (
+    "hello.py",
+    "highest.py",
+    "reset.py",
+    "paxos.py",
+    "my_server.py",
+    "environment.py",
+    "live_rate.py",
+)
 MARK = re.compile(r"(<!-- generated: ([a-z_. ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 

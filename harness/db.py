@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, Protocol, runtime_checkable
+from typing import Any, Final, Literal, Protocol
 
 from harness.client import Client
 from harness.environments.protocol import (
@@ -171,7 +171,7 @@ class Database:
     """
 
     name: str = "database"
-    version: str = "unknown"
+    version: str = "unknown version"
     ports: Sequence[str] = ("client",)
     announce: bool = False
     clients: Mapping[str, type[Client]] = {}
@@ -292,9 +292,15 @@ class Database:
         self._polled_at = self.env.now()
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
-                self._leaders = await self.leaders()
+                leaders = await self.leaders()
         except _NO_REPLY:
-            self._leaders = ()
+            leaders = ()
+        if not isinstance(leaders, list | tuple) or any(n not in self.env.nodes for n in leaders):
+            raise UsageError(
+                f"target {self.name}: leaders() must return a list of node names, such as "
+                f"{[self.env.nodes[0]]}, not {leaders!r:.60}"
+            )
+        self._leaders = leaders
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         """Return the directed links that carry traffic, and that a partition should therefore
@@ -529,17 +535,3 @@ class HasLog(Operations):
     @abstractmethod
     async def readmitted(self, process: str) -> bool:
         """Return whether a log replica that was wiped is a voting member again."""
-
-
-# Only until harness/nemesis uses `Database` and `Features`.
-Target = Database
-
-
-@runtime_checkable
-class HasLease(Protocol):
-    lease_ms: int
-
-
-@runtime_checkable
-class MarksPoints(Protocol):
-    marks_points: bool

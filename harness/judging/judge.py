@@ -58,6 +58,14 @@ from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
 
+# What each optional probe of a database checks; see `harness.db.Probes.unchecked`.
+PROBED = {
+    "compare_replicas": "replica divergence",
+    "await_writes": "writes after recovery",
+    "check_routes": "routing tables",
+    "watch_clocks": "clock error",
+}
+
 
 def judge(
     recorded: Recorded,
@@ -182,6 +190,9 @@ def _checkers(
 def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[str]:
     """Yield what a reader of the verdict must know beside it. `hits`: of a deliberate bug."""
     spec = record.spec
+    if record.asked is not None and record.asked.unchecked:
+        checks = [PROBED.get(probe, probe) for probe in record.asked.unchecked]
+        yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
     gone = [node for event in recorded.events.of(Compared) for node in event.what.gone]
     if gone:
         were = "they were" if gone[1:] else "it was"

@@ -395,8 +395,8 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
     mentioned = {*grudge, *(source for sources in grudge.values() for source in sources)}
     for shard in topology.shards:
         roles = _names(shard, of_several=len(topology.shards) > 1)
-        if shard.primary is not None:
-            names |= zip(roles, [shard.primary, *shard.replicas], strict=True)
+        if (primary := victims.primary_of(shard, system)) is not None:
+            names |= zip(roles, [primary, *(n for n in shard.nodes if n != primary)], strict=True)
         elif mentioned & set(roles):
             raise NoPrimary
     named = {

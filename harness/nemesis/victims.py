@@ -90,11 +90,17 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
     up = [n for n in shard.nodes if n in system.up]
     if not up:
         raise Skipped("no node is running")
+    primary = primary_of(shard, system)
     if not victim.startswith("primary"):
-        return _nth([n for n in up if n != shard.primary] or up, victim)
-    if shard.primary is None:
+        return _nth([n for n in up if n != primary] or up, victim)
+    if primary is None:
         raise NoPrimary
-    return shard.primary if shard.primary in up else up[0]
+    return primary if primary in up else up[0]
+
+
+def primary_of(shard: Shard, system: System[Any, Any]) -> str | None:
+    """Return the node in the role `primary`; in a leaderless database, the shard's first node."""
+    return shard.primary or (shard.nodes[0] if system.target.leaderless else None)
 
 
 def _can_elect_without(process: str, system: System[Any, Any]) -> bool:

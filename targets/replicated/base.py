@@ -25,6 +25,7 @@ START_TIMEOUT_S = 20.0
 class ReplicatedDatabase(RedisDatabase):
     """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
 
+    version = "unknown"
     promises: frozenset[str] = frozenset()
     depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
     alarms: Sequence[str] = ()

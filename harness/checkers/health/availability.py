@@ -295,10 +295,11 @@ class Recovers:
         most_s = self._given_s or max(USUAL_S, seen.usual_ms / 1000)
         evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
         if event.error is None and seen.ms is not None and seen.ms <= most_s * 1000:
-            why = (
-                "every shard accepted writes and every replica followed its primary "
-                f"{seen.ms / 1000:.3f} s after the faults were healed"
-            )
+            asked = recorded.record and recorded.record.asked
+            state = "every shard accepted writes and every replica followed its primary"
+            if asked and "await_writes" in asked.unchecked:
+                state = "every node was ready"
+            why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
             return Verdict(valid=True, why=why, evidence=evidence)
         if seen.stalled_ms > most_s * 1000 * STALLED_SHARE:
             why = (

@@ -221,7 +221,7 @@ declare namespace data {
   }
 
   /**
-   * The system under test, as described in the results. `clock_error_ms`: see `Target`.
+   * The system under test, as described in the results. `clock_error_ms`: see `Features`.
    */
   interface TargetInfo {
     target: string;
@@ -243,12 +243,13 @@ declare namespace data {
   /**
    * What the names in a spec meant when the run began, so that its verdict does not depend on
    * what classes say later. `classes`: those of the target, the environment and the workload, as
-   * `module:Class`. `promises`: what the target promised, see `Target`. `minimum`: how many
+   * `module:Class`. `promises`: what the target promised, see `Features`. `minimum`: how many
    * operations of each kind had to succeed. `harms`: what each kind of fault may harm: `disks`,
    * `memory` (of processes) or `slots`. `claims`: those of the workload.
    * `invariants`: whether processes checked rules about themselves. `under`: what the target
-   * promised under each kind of fault, as far as it says. In runs of earlier releases
-   * None, or a fault without harms, is what the classes say now.
+   * promised under each kind of fault, as far as it says. `protocol`: the plug-in that supplied the
+   * workload's binding; empty if the target's own `Client` performed the operations. In runs of
+   * earlier releases None, or a fault without harms, is what the classes say now.
    */
   interface Asked {
     classes: Record<string, string>;
@@ -258,6 +259,8 @@ declare namespace data {
     claims: Array<string>;
     invariants: boolean;
     under: Record<string, Promise>;
+    protocol: string;
+    unchecked: Array<string>;
   }
 
   /**

@@ -1,0 +1,257 @@
+"""The `Database` interface: a store that does not speak RESP, and the defaults of the class."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import re
+import subprocess
+import sys
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import harness
+from harness.db import ChangesMembers, Failover, MovesSlots, features_of
+from harness.environments.simulated import SimulatedEnvironment
+from harness.errors import EnvironmentFailed, UsageError
+from harness.history.record import PlannedFault
+from harness.host import Host
+from harness.registry import load
+from tests.support.fault_plans import plan_file
+
+ROOT = Path(__file__).parents[1]
+EXAMPLE = ROOT / "tests" / "extensions" / "paxos.py"
+# Runs one command line for each argument, in a process that cannot import anything of Redis.
+WITHOUT_REDIS = """
+import shlex, sys
+sys.modules.update(dict.fromkeys(["redis", "hiredis", "harness.redis"]))
+from harness.cli import run_command
+for line in sys.argv[1:]:
+    assert run_command(shlex.split(line)) in (0, 1, 2), "no verdict"
+"""
+NOT_CHECKED = (
+    "not checked, because the target has no probe for it: replica divergence, writes after "
+    "recovery, routing tables, clock error"
+)
+
+
+def run_without_redis(folder: Path, **runs: str) -> dict[str, harness.Run]:
+    lines = [
+        f"run --target paxos:Paxos --seed 1 --results '{folder / name}' {flags}"
+        for name, flags in runs.items()
+    ]
+    done = subprocess.run(
+        [sys.executable, "-c", WITHOUT_REDIS, *lines],
+        cwd=EXAMPLE.parent, capture_output=True, text=True, timeout=120, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stderr
+    return {name: harness.Run(folder / name / "latest") for name in runs}
+
+
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory: pytest.TempPathFactory) -> dict[str, harness.Run]:
+    flags = "--env simulated --nemesis partition,kill --time-limit 4 --interval 1 --rate 50"
+    return run_without_redis(
+        tmp_path_factory.mktemp("paxos"),
+        register=f"{flags} --workload register",
+        append=f"{flags} --workload list-append",
+        buggy=f"{flags} --workload register --option quorum=1",
+    )
+
+
+def assert_valid_under_faults(run: harness.Run) -> None:
+    results = run.read_results()
+    assert results.valid is True, results.why
+    assert results.tested is not None
+    effective = {kind for kind, faults in results.tested.faults.items() if faults.effective}
+    assert effective == {"partition", "kill"}
+    assert results.tested.nodes.answered == ["n1", "n2", "n3"]
+    assert NOT_CHECKED in results.warnings
+    assert not results.claims["copies"].judged
+    assert results.claims["recovers"].why.startswith("every node was ready")
+    assert NOT_CHECKED in (run.path / "report.html").read_text()
+
+
+@pytest.mark.parametrize("workload", ["register", "append"])
+def test_a_store_without_resp_is_valid(simulated: dict[str, harness.Run], workload: str) -> None:
+    assert_valid_under_faults(simulated[workload])
+
+
+def test_its_split_brain_is_found(simulated: dict[str, harness.Run]) -> None:
+    results = simulated["buggy"].read_results()
+    assert results.valid is False
+    assert {violation.claim for violation in results.violations} == {"linearizable"}
+
+
+@pytest.mark.real
+def test_it_is_valid_as_real_processes(tmp_path: Path) -> None:
+    grudge = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
+    plan = plan_file(
+        tmp_path,
+        PlannedFault(at_s=0.5, fault="partition", until_s=1.5,
+                     arguments={"kind": "one", "grudge": grudge}),
+        PlannedFault(at_s=2.0, fault="kill", until_s=2.5, arguments={"victim": "n2"}),
+    )  # fmt: skip
+    flags = f"--env local --workload list-append --plan '{plan}' --time-limit 4 --rate 100"
+    assert_valid_under_faults(run_without_redis(tmp_path, real=f"{flags} --timeout 2")["real"])
+
+
+def test_its_database_and_client_are_short_and_use_only_documented_names() -> None:
+    source = EXAMPLE.read_text()
+    assert len(source.splitlines()) < 100
+    assert not re.search(r"from (harness|targets)|import (harness\.|targets)", source)
+    assert set(re.findall(r"\bharness\.(\w+)", source)) <= set(harness.__all__)
+    used = set(re.findall(r"\b(?:self\.env|self\.options|op)\.(\w+)", source))
+    for kind in ast.parse(source).body:
+        members = kind.body if isinstance(kind, ast.ClassDef) else []
+        used |= {m.name for m in members if isinstance(m, ast.FunctionDef | ast.AsyncFunctionDef)}
+    pages = "".join((ROOT / "docs" / page).read_text() for page in ("library.md", "workloads.md"))
+    inline_code = " ".join(re.findall(r"`([^`\n]+)`", pages))
+    assert used <= set(re.findall(r"\w+", inline_code))
+
+
+# --- the defaults
+
+
+class Listening(harness.Database):
+    """Nodes that accept connections after a second."""
+
+    def process(self, node: str) -> harness.ProcessSpec:
+        async def main(host: Host) -> None:
+            await asyncio.sleep(1)
+            await host.serve(asyncio.Protocol)
+            await asyncio.Event().wait()
+
+        return harness.ProcessSpec(name=node, node=node, main=main)
+
+
+class Electing(Listening):
+    """`elected`: what `leaders` returns or raises; None if it hangs."""
+
+    elected: Any = ["n2"]
+
+    async def leaders(self) -> Sequence[str]:
+        if isinstance(self.elected, Exception):
+            raise self.elected
+        return self.elected if self.elected is not None else await asyncio.Future()
+
+
+def simulate(kind: type, folder: Path, steps: Callable[[Any], Awaitable[None]]) -> None:
+    env = SimulatedEnvironment(harness.EnvironmentOptions(nodes=3, run_dir=folder))
+    database = kind(env, harness.TargetOptions())
+    assert database.topology().primaries == []
+
+    async def main() -> None:
+        await env.open()
+        try:
+            await steps(database)
+        finally:
+            await database.close()
+            await env.close()
+
+    env.run(main())
+
+
+def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
+    async def steps(database: Listening) -> None:
+        await database.start()
+        assert database.env.now() >= 10**9
+        assert database.leaderless
+        assert database.topology().primaries == []
+
+    simulate(Listening, tmp_path, steps)
+
+
+@pytest.mark.parametrize(
+    ("elected", "primary", "rival"),
+    [
+        (["n3"], "n3", None),
+        (["n3", "n2"], "n3", "n2"),
+        ([], None, None),
+        (None, None, None),
+        (ConnectionRefusedError(), None, None),
+    ],
+)
+def test_the_topology_follows_the_leaders(
+    elected: Any, primary: str | None, rival: str | None, tmp_path: Path
+) -> None:
+    async def steps(database: Electing) -> None:
+        await database.start()
+        assert not database.leaderless
+        assert database.topology().primaries == ["n2"]
+        database.elected = elected
+        for _ in range(2):
+            await asyncio.sleep(3)
+            (shard,) = database.topology().shards
+        assert (shard.primary, shard.rival) == (primary, rival)
+
+    simulate(Electing, tmp_path, steps)
+
+
+@pytest.mark.parametrize(
+    ("elected", "error", "message"),
+    [
+        ([], EnvironmentFailed, "no node is the leader after 20 s"),
+        (["127.0.0.1:7000"], UsageError, r"leaders\(\) must return a list of node names"),
+        ("n1", UsageError, r"leaders\(\) must return a list of node names"),
+        (KeyError("term"), KeyError, "term"),
+    ],
+)
+def test_starting_fails_without_a_leader(
+    elected: Any, error: type[Exception], message: str, tmp_path: Path
+) -> None:
+    async def steps(database: Electing) -> None:
+        database.elected = elected
+        with pytest.raises(error, match=message):
+            await database.start()
+
+    simulate(Electing, tmp_path, steps)
+
+
+def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:
+    async def steps(database: Any) -> None:
+        await database.start()
+        await database.env.kill("n3")
+        with pytest.raises(EnvironmentFailed, match="n3 exited"):
+            await database.settle(5)
+        await database.restart("n3")
+        await database.settle(5)
+
+    simulate(Listening, tmp_path, steps)
+
+
+def test_a_probe_that_is_defined_is_not_listed_as_unchecked() -> None:
+    class Comparing(harness.Probes):
+        async def compare_replicas(self) -> None: ...
+
+    run: Any = None
+    assert Comparing(run).unchecked() == ["await_writes", "check_routes", "watch_clocks"]
+    redis = load("harness.targets", "redis")
+    assert redis.probes(None, run).unchecked() == []
+
+
+@pytest.mark.parametrize(
+    ("target", "groups"),
+    [
+        ("redis-model", {Failover}),
+        ("cluster", {Failover, MovesSlots, ChangesMembers}),
+        (f"{__name__}:Listening", set()),
+    ],
+)
+def test_a_database_supports_the_operations_whose_methods_it_has(target: str, groups: set) -> None:
+    kind = load("harness.targets", target)
+    assert {g for g in (Failover, MovesSlots, ChangesMembers) if issubclass(kind, g)} == groups
+
+
+def test_features_are_read_from_a_class_without_its_properties() -> None:
+    class Dynamic(harness.Database):
+        @property
+        def features(self) -> harness.Features:
+            return harness.Features(usual_nodes=len(self.env.nodes))
+
+    assert features_of(Dynamic) == harness.Features()
+    cluster = features_of(load("harness.targets", "cluster"))
+    assert (cluster.usual_nodes, cluster.failover_ms) == (6, 0)
