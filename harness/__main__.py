@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import signal
 import sys
 from types import FrameType
@@ -33,7 +32,6 @@ def main() -> None:
 
         print("harness: interrupted", file=sys.stderr)
         code = INTERRUPTED
-    gc.freeze()  # the interpreter would traverse all objects several times as it exits
     sys.exit(code)
 
 

@@ -27,7 +27,8 @@ def ids_in(path: Path) -> set[str]:
 
 
 def test_the_titles_are_those_of_the_built_in_checks():
-    files = [SOURCES / "judging/judge.py", *(SOURCES / "workloads").rglob("*.py")]
+    packages = ("judging", "workloads", "redis")
+    files = [path for package in packages for path in (SOURCES / package).rglob("*.py")]
     assert {CLAIM}.union(*map(ids_in, files)) == set(TITLES)
 
 

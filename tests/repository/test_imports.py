@@ -1,4 +1,4 @@
-"""Imports form no cycle. `lint-imports` checks the layers, which pyproject.toml defines."""
+"""Rules for imports, besides the layers in pyproject.toml that `lint-imports` checks."""
 
 from __future__ import annotations
 
@@ -18,3 +18,13 @@ def test_imports_have_no_cycles() -> None:
         for imported in imports.find_modules_directly_imported_by(module)
     )
     assert [sorted(each) for each in nx.strongly_connected_components(graph) if len(each) > 1] == []
+
+
+def test_the_core_imports_neither_the_redis_plug_in_nor_a_redis_library() -> None:
+    imports = grimp.build_graph("harness", include_external_packages=True, cache_dir=None)
+    redis_code = {"redis", "hiredis", "harness.redis", *imports.find_descendants("harness.redis")}
+    importers = {m for each in redis_code for m in imports.find_modules_that_directly_import(each)}
+    assert "harness.redis.client.connection" in importers
+    # `harness` only names its lazy exports, for type checkers.
+    core = {m for m in importers - redis_code if not m.startswith("harness.compat.")}
+    assert core <= {"harness"}
