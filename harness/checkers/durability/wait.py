@@ -54,9 +54,10 @@ class KeptByReplicas:
         writes = reads = 0
         for pairs in by_key.values():
             ledger = Ledger.by_kind(pairs, reads={"read"})
-            writes += sum(write.op.everywhere for write in ledger.acknowledged)
-            ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
-            reads += _check_key(ledger, ok_reads, breaks, findings)
+            if replicated := sum(write.op.everywhere for write in ledger.acknowledged):
+                writes += replicated
+                ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
+                reads += _check_key(ledger, ok_reads, breaks, findings)
         evidence = {"writes": writes, "reads": reads}
         if findings:
             return findings.verdict(evidence)
