@@ -24,7 +24,7 @@ from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.spec import Spec
-from harness.testing.controller import Attended
+from harness.testing.controller import Controller
 from tests.conftest import require
 
 pytestmark = pytest.mark.real
@@ -51,7 +51,7 @@ async def lose_all_orders(run: RunContext) -> None:
     """
     env = environment_of(run)
     async with recorded(run, env):
-        database = Attended(run, env)
+        database = Controller(run)
         (old,) = run.target.topology().primaries
         await database.inject(f"partition {old}", {}, None)
         (sentinel,) = (name for name, host in run.env.processes.items() if host == old != name)

@@ -12,7 +12,7 @@ from harness.cli.parameters import OUTPUT_GROUPS, Command
 from harness.cli.text import LiveLine
 from harness.results import find_run
 from harness.testing.launcher import end
-from harness.testing.state_file import found
+from harness.testing.state_file import find_database
 
 
 @click.command(
@@ -37,7 +37,7 @@ def command(name: str | None, outputs: Outputs) -> int:
     The database is the one that `harness up` started. The exit code is 0 if the recorded history is
     valid, 1 if it is invalid, and 2 if the verdict is unknown.
     """
-    entry = found(name)
+    entry = find_database(name)
     begun = outputs.begin(entry.name)
     with LiveLine(quiet=outputs.form != "text") as line:
         line(f"stopping {entry.name} and checking the recorded commands")

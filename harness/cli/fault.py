@@ -11,7 +11,7 @@ from harness.errors import UsageError
 from harness.history.sentences import did
 from harness.printing import echo, echo_json
 from harness.testing.launcher import ask
-from harness.testing.state_file import found
+from harness.testing.state_file import find_database
 
 
 @click.command(
@@ -51,7 +51,7 @@ def command(words: tuple[str, ...], for_s: str | None, name: str | None, as_json
             "with --for, such as `harness fault pause primary --for 5s`"
         )
     asked = {"fault": " ".join(named), **given} | ({} if for_s is None else {"for": for_s})
-    begun = ask(found(name), "POST", "/faults", asked)
+    begun = ask(find_database(name), "POST", "/faults", asked)
     if as_json:
         echo_json(begun)
         return 0

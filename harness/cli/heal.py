@@ -9,7 +9,7 @@ from harness.cli.parameters import Command
 from harness.history.sentences import measured
 from harness.printing import echo, echo_json
 from harness.testing.launcher import ask
-from harness.testing.state_file import found
+from harness.testing.state_file import find_database
 
 
 @click.command(
@@ -29,7 +29,9 @@ def command(number: int | None, name: str | None, as_json: bool) -> int:
     NUMBER is the number that `harness fault` printed. Without it, all active faults are healed. The
     command returns when all nodes are running again.
     """
-    healed = ask(found(name), "DELETE", "/faults" if number is None else f"/faults/{number}")
+    healed = ask(
+        find_database(name), "DELETE", "/faults" if number is None else f"/faults/{number}"
+    )
     for each in healed:
         if as_json:
             echo_json(each)

@@ -33,7 +33,7 @@ from harness.printing import Styled, echo, echo_data, echo_json
 from harness.spec import APPLICATION
 from harness.testing.launcher import describe, start
 from harness.testing.options import spec_of
-from harness.testing.state_file import Entry, usual_name
+from harness.testing.state_file import StateFile, usual_name
 
 # Variables that a screen, or the log of a CI job, need not have; the URL may have a password.
 SECRET = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
@@ -123,9 +123,9 @@ def command(
     recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
     check the recorded commands.
     """
-    entry = Entry(usual_name() if name is None else name)
+    entry = StateFile(usual_name() if name is None else name)
     try:
-        if not (reuse and entry.runs):
+        if not (reuse and entry.is_running):
             with LiveLine(quiet=form is not None) as line:
                 _start(entry, given, dict(fault_commands), results_dir, line)
         told = describe(entry)
@@ -144,7 +144,7 @@ def command(
 
 
 def _start(
-    entry: Entry,
+    entry: StateFile,
     given: Mapping[str, Any],
     fault_commands: Mapping[str, str],
     results_dir: Path,

@@ -1,10 +1,11 @@
-"""A running database with faults, for other people's tests.
+"""A running database with faults, for the user's own tests.
 
-`database` is what a Python test holds, `server` the process in which the database runs, and
-`options` reads the arguments of the pytest marker. The plugin itself is
-`consistency_harness.pytest_plugin`, which a `harness.py` of the user's can't hide.
+The database runs in a separate process, `daemon`, which serves the requests of `http_api` with a
+`controller`. `launcher` starts that process and sends it requests, on behalf of two front ends:
 
-For tests in any language, `background` starts a database that outlives the command: `keeper` is its
-process, `kept` the file by which others find it, `control` the requests that it takes, and
-`attended` does what they ask for. `asked` reads faults in the words of people.
+- `database.Database`, the pytest fixture. The plugin itself is `consistency_harness.pytest_plugin`,
+  which a user's `harness.py` cannot hide.
+- `harness up`, `fault`, `heal` and `down`, which find the daemon through its `state_file`.
+
+`options` and `fault_syntax` parse the user's description of a database and of a fault.
 """

@@ -1,4 +1,4 @@
-"""A run whose clients are programs of others, and whose faults are those that somebody asks for."""
+"""Injects and heals the faults of a running database on request, rather than by a plan."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ import msgspec
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.events import FaultBegan, FaultEnded, invoked, was_skipped
-from harness.history.operations import Op
+from harness.history.operations import NEMESIS, Op
 from harness.history.record import Plan, PlannedFault
+from harness.host import Address
 from harness.inputs.addresses import joined
 from harness.nemesis.nemesis import ELECTION_S, RETRY_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
@@ -24,15 +25,20 @@ from harness.running.plan import LEAST_S
 from harness.running.record import record_of
 from harness.spec import NONE
 from harness.streams import stream
-from harness.testing.fault_syntax import asked
+from harness.testing.fault_syntax import parse_fault
 
 SETTLE_S = 60.0
 T = TypeVar("T")
 
 
-class Begun(msgspec.Struct, kw_only=True):
-    """A fault that is active. `number`: by which it is healed. `did`: what was done. `for_s`: when
-    it ends by itself, if it does."""
+class ActiveFault(msgspec.Struct, kw_only=True):
+    """A fault that has been injected and not yet healed.
+
+    Attributes:
+        number: Identifies the fault in a request to heal it.
+        did: What the injection did.
+        for_s: The time after which it is healed automatically, if any.
+    """
 
     number: int
     fault: str
@@ -40,9 +46,8 @@ class Begun(msgspec.Struct, kw_only=True):
     for_s: float | None = None
 
 
-class Healed(msgspec.Struct, kw_only=True):
-    """A fault that was healed. `effective`: whether it had an effect; `effect`: what was
-    measured."""
+class HealedFault(msgspec.Struct, kw_only=True):
+    """A healed fault. `effective`: whether it had an effect; `effect`: the measurements."""
 
     number: int
     fault: str
@@ -58,41 +63,66 @@ class Node(msgspec.Struct, kw_only=True):
     state: str
 
 
-class Described(msgspec.Struct, kw_only=True):
-    """A database that runs. `variables`: for the environment of programs that use it."""
+class Status(msgspec.Struct, kw_only=True):
+    """A running database. `variables`: the environment variables for its client programs."""
 
     target: str
     version: str
     nodes: dict[str, Node]
     variables: dict[str, str]
-    faults: list[Begun]
+    faults: list[ActiveFault]
 
 
-class Attended:
-    """A database that runs, as requests see it. Its methods raise `HarnessError`."""
+class Routing(msgspec.Struct, kw_only=True):
+    """Where clients connect. Unlike `Status`, it is known without querying any node.
 
-    def __init__(self, run: RunContext, env: ServesApplications) -> None:
-        self._run, self._env = run, env
-        self._lock = asyncio.Lock()  # the nemesis does one thing at a time
+    Attributes:
+        primaries: The primary of each shard; None while none is known.
+        addresses: The client address of each process.
+    """
+
+    primaries: dict[str, str | None]
+    addresses: dict[str, Address]
+
+
+class Controller:
+    """Carries out the requests to a running database. Its methods raise `HarnessError`."""
+
+    def __init__(self, run: RunContext, *, always_settle: bool = False) -> None:
+        """`always_settle`: wait for all nodes after each heal, even if other faults are active."""
+        self._run, self._always_settle = run, always_settle
+        self._lock = asyncio.Lock()  # the history cannot hold overlapping nemesis operations
         self._steps: set[asyncio.Task[Any]] = set()
-        self._active: dict[int, Begun] = {}
+        self._active: dict[int, ActiveFault] = {}
         self._timers: dict[int, asyncio.Task[None]] = {}
-        self._planned: list[PlannedFault] = []  # what was asked for, as a plan
+        self._planned: list[PlannedFault] = []  # the requested faults, as a plan
 
-    async def described(self) -> Described:
-        """Return what clients and people want to know."""
-        run, env = self._run, self._env
+    def routing(self) -> Routing:
+        env, shards = self._run.env, self._run.target.topology().shards
+        return Routing(
+            primaries={shard.name: shard.primary for shard in shards},
+            addresses={process: self._address(process) for process in env.processes},
+        )
+
+    def _address(self, process: str) -> Address:
+        env = self._run.env
+        if isinstance(env, ServesApplications):
+            return env.public_address(process)
+        return env.address(process, seen_from=env.client_hosts[0])
+
+    async def status(self) -> Status:
+        run = self._run
         primaries = run.target.topology().primaries
         nodes = {
             process: Node(
-                address=joined([env.public_address(process)]),
+                address=joined([self._address(process)]),
                 role="primary" if process in primaries
                 else "replica" if process in run.env.nodes else None,
                 state=await run.env.state(process),
             )
             for process in run.env.processes
         }  # fmt: skip
-        return Described(
+        return Status(
             target=run.spec.target, version=run.target.describe().version, nodes=nodes,
             variables=self._variables(), faults=[*self._active.values()],
         )  # fmt: skip
@@ -101,44 +131,45 @@ class Attended:
         workload = self._run.workload
         return workload.variables(self._run) if isinstance(workload, RecordingWorkload) else {}
 
-    async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> Begun:
+    async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
         """Inject a fault, see `harness.testing.fault_syntax`; `for_s`: heal it after that time."""
-        begun = await self._alone(self._inject(text, given, for_s))
+        begun = await self._exclusive(self._inject(text, given, for_s))
         if for_s is not None:
             self._timers[begun.number] = asyncio.create_task(self._heal_after(begun.number, for_s))
         return begun
 
-    async def heal(self, number: int | None = None) -> list[Healed]:
-        """Heal a fault, or all of them in the order in which runs do, and wait until all nodes are
-        back."""
+    async def heal(self, number: int | None = None) -> list[HealedFault]:
+        """Heal one fault, or all in the same order as a run, and wait until all nodes are back."""
         if number is not None and number not in self._active:
             raise UsageError(f"there is no active fault with the number {number}")
-        healed = await self._alone(self._heal(number))
-        if healed and not self._active:
+        healed = await self._exclusive(self._heal(number))
+        if healed and (self._always_settle or not self._active):
             await self._run.target.settle(SETTLE_S)
         return healed
 
-    async def close(self) -> None:
-        """Wait for what is under way; the run heals what is left."""
-        for timer in self._timers.values():
-            timer.cancel()
+    async def close(self, *, cancel: bool = False) -> None:
+        """Wait for the steps in flight, or cancel them. Active faults are left to the run."""
+        for task in (*self._timers.values(), *(self._steps if cancel else ())):
+            task.cancel()
         while self._steps:
             await asyncio.wait(self._steps)
 
-    async def _alone(self, step: Coroutine[Any, Any, T]) -> T:
-        """Take a step when no other one is under way, and to its end, even if nobody waits for it
-        any more: a history can't have half of it."""
+    async def _exclusive(self, step: Coroutine[Any, Any, T]) -> T:
+        """Run a step under the lock. It completes even if its request is cancelled, because the
+        history must not contain half of it."""
 
-        async def taken() -> T:
+        async def locked() -> T:
             async with self._lock:
                 return await step
 
-        task = asyncio.create_task(taken())
+        task = asyncio.create_task(locked())
         self._steps.add(task)
         task.add_done_callback(self._steps.discard)
         return await asyncio.shield(task)
 
-    async def _inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> Begun:
+    async def _inject(
+        self, text: str, given: Mapping[str, Any], for_s: float | None
+    ) -> ActiveFault:
         number = len(self._planned) + 1
         try:
             fault, arguments = await self._resolved(text, given, number)
@@ -152,12 +183,12 @@ class Attended:
         done = await self._do(FaultBegan(fault=fault.name, number=number, arguments=arguments))
         if was_skipped(done):
             raise UsageError(f"cannot inject the fault {text!r} now: {done.value['skipped']}")
-        begun = Begun(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
+        begun = ActiveFault(number=number, fault=fault.name, did=done.value["did"], for_s=for_s)
         self._active[number] = begun
         return begun
 
     def _add(self, fault: Fault) -> None:
-        """Make the run know a kind of fault."""
+        """Register a kind of fault with the run."""
         run = self._run
         if fault.name not in [each.name for each in run.faults]:
             run.faults = [*run.faults, fault]
@@ -174,26 +205,26 @@ class Attended:
             rng = stream(self._run.spec.seed, f"own/{number}")
             system, commands = self._run.parts.system, self._run.spec.fault_commands
             try:
-                return asked(text, given, rng, system, commands)
+                return parse_fault(text, given, rng, system, commands)
             except NoPrimary:
                 if asyncio.get_running_loop().time() >= deadline:
                     raise
             await asyncio.sleep(RETRY_S)
 
-    async def _heal(self, number: int | None) -> list[Healed]:
+    async def _heal(self, number: int | None) -> list[HealedFault]:
         healed, failed = [], []
         for ended in self._run.nemesis.healing():
             if number in (None, ended.number):
                 try:
                     done = await self._do(ended)
-                except EnvironmentFailed as e:  # the others end nevertheless
+                except EnvironmentFailed as e:  # still heal the other faults
                     failed.append(str(e))
                     continue
                 self._ended(ended.number, self._run.now() / 1e9)
                 del self._active[ended.number]
                 if ended.number in self._timers:
                     self._timers.pop(ended.number).cancel()
-                healed.append(Healed(number=ended.number, fault=ended.fault, **done.value))
+                healed.append(HealedFault(number=ended.number, fault=ended.fault, **done.value))
         if failed:
             raise EnvironmentFailed("; ".join(failed))
         return healed
@@ -206,11 +237,11 @@ class Attended:
         await asyncio.sleep(for_s)
         try:
             await self.heal(number)
-        except HarnessError as e:  # it stays active, and `heal` is told why
+        except HarnessError as e:  # it stays active, and the next `heal` reports the error
             echo(f"fault {number} could not be healed: {e}", err=True)
 
     def record(self) -> None:
-        """Write what was asked for to test.json, as if it had been a plan."""
+        """Write the requested faults to test.json, as if they had been planned."""
         run, now_s = self._run, self._run.now() / 1e9
         for begun in self._active.values():
             self._ended(begun.number, now_s)
@@ -222,8 +253,12 @@ class Attended:
         run.folder.write_record(msgspec.structs.replace(record_of(run), **known))
 
     async def _do(self, what: FaultBegan | FaultEnded) -> Op:
-        """Have the nemesis do something, and record it."""
-        done = await self._run.perform(*invoked(what))
+        """Invoke the nemesis, and record the operation if the run has a history."""
+        run, (f, value) = self._run, invoked(what)
+        if run.records:
+            done = await run.perform(f, value)
+        else:
+            done = await run.nemesis.invoke(Op(0, run.now(), "invoke", NEMESIS, f, value))
         if done.error is not None:
             raise EnvironmentFailed(f"{what.fault}: {done.error}")
         return done

@@ -1,12 +1,11 @@
-"""The process that keeps a database running between `harness up` and `harness down`.
+"""The process in which a database runs for `harness up` or for the pytest fixture.
 
-It is a run whose clients are programs of others: the same phases, save that the one in which
-clients work lasts until somebody ends it. It gets a line of JSON from `harness up`, and tells it by
-others how far it is, until the database takes writes or has failed:
+It reads a `Launch` from its parent, and reports the startup in lines of JSON. After that, it is
+controlled only through `http_api`.
 
-    {"doing": "starting 3 nodes"}     {"error": ["UsageError", "…"]}     {"ready": true}
+    {"progress": "starting 3 nodes"}     {"error": ["UsageError", "…"]}     {"ready": …}
 
-Whatever ends it, nothing it started goes on: the system and the fault proxy see to that.
+However this process exits, the environment's guard stops the servers that it started.
 """
 
 from __future__ import annotations
@@ -16,6 +15,7 @@ import contextlib
 import json
 import os
 import secrets
+import shutil
 import signal
 import socket
 import sys
@@ -28,164 +28,243 @@ from typing import Any
 import msgspec
 import uvicorn
 
-from harness import pipeline
+from harness import errors, pipeline
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
-from harness.results import plan_run
+from harness.inputs.code import place, said
+from harness.results import Run, plan_run
+from harness.running.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
-from harness.testing.controller import Attended
+from harness.testing.controller import Controller
 from harness.testing.http_api import application
-from harness.testing.launcher import Asked
-from harness.testing.server import in_words
-from harness.testing.state_file import Entry, Kept, boot, of_the_killed
+from harness.testing.launcher import Launch
+from harness.testing.state_file import DatabaseState, StateFile, boot_id, clean_up_killed
 
 LOOPBACK = "127.0.0.1"
-READY_S = 60.0
-REQUEST_S = 10  # for requests that are under way at the end
-LOOK_S = 0.25  # how often it is seen that a helper has ended
+READY_S = STOP_S = 60.0
+GRACE_S = 10  # for requests that are in flight at shutdown
+POLL_S = 0.25  # between two checks of the auxiliary processes
 
 
-class Starter:
-    """Who has called `harness up`, and waits until the database is ready or has failed."""
+class Parent:
+    """The pipe to the process that waits for the startup."""
 
     def __init__(self) -> None:
         self._output = os.fdopen(os.dup(1), "w", encoding="utf-8")
-        os.dup2(2, 1)  # what code of the user's prints is no answer
-        self._waits = True
-        threading.Thread(target=self._watch, daemon=True).start()
+        os.dup2(2, 1)  # the output of a user's target must not get into the pipe
+        self.waiting = True
 
-    def tell(self, **what: Any) -> None:
-        if self._waits:
-            with contextlib.suppress(OSError):
-                self._output.write(json.dumps(what) + "\n")
-                self._output.flush()
+    def send(self, **message: Any) -> None:
+        with contextlib.suppress(OSError, ValueError):  # the parent has exited, or `finish` ran
+            self._output.write(json.dumps(message) + "\n")
+            self._output.flush()
 
-    def leave(self, **what: Any) -> None:
-        """Tell the last word, after which nobody waits."""
-        self.tell(**what)
-        self._waits = False
+    def finish(self, **message: Any) -> None:
+        """Send the last message."""
+        self.waiting = False  # first, since the parent may exit as soon as it has the message
+        self.send(**message)
         with contextlib.suppress(OSError):
             self._output.close()
 
-    def _watch(self) -> None:
-        """End this process if who waits for the database has ended."""
-        sys.stdin.read()
-        if self._waits:
-            os.kill(os.getpid(), signal.SIGINT)
+    def fail(self, error: Exception) -> None:
+        self.finish(error=_encoded(error))
 
 
-class Keeper:
-    """Keeps one database. `entry`: its file, which is claimed."""
+def _encoded(error: Exception) -> tuple[str, str]:
+    """Return the name of a class in `harness.errors` and a message. Log an unexpected error."""
+    if isinstance(error, HarnessError):
+        known = next(kind for kind in type(error).__mro__ if hasattr(errors, kind.__name__))
+        return known.__name__, str(error)
+    traceback.print_exception(error)
+    return HarnessError.__name__, place(error) or said(error)
 
-    def __init__(self, asked: Asked, entry: Entry, starter: Starter) -> None:
-        self._asked, self._entry, self._starter = asked, entry, starter
-        self._folder = plan_run(Path(asked.results), asked.spec.directory_name)
-        self._kept = Kept(run=str(self._folder.path), boot=boot())
+
+class ApiServer(uvicorn.Server):
+    """Serves `http_api` on a free port, until `stop` is called or requested."""
+
+    def __init__(self, controller: Controller) -> None:
+        self.token = secrets.token_urlsafe()
+        config = uvicorn.Config(
+            application(controller, self.token, self.stop), log_level="warning", lifespan="off",
+            timeout_graceful_shutdown=GRACE_S,
+        )  # fmt: skip
+        super().__init__(config)
+        self._listener = socket.create_server((LOOPBACK, 0))
+        self.url = f"http://{LOOPBACK}:{self._listener.getsockname()[1]}"
+
+    def stop(self) -> None:
+        self.should_exit = True
+
+    async def serve_requests(self) -> None:
+        with self._listener:
+            await self.serve(sockets=[self._listener])
+
+
+# --- harness up
+
+
+class Background:
+    """A database that outlives `harness up`: a run whose recording phase lasts until it is stopped.
+    `file`: its state file, already locked."""
+
+    def __init__(self, launch: Launch, file: StateFile, parent: Parent) -> None:
+        self._launch, self._file, self._parent = launch, file, parent
+        self._folder = plan_run(Path(launch.folder), launch.spec.directory_name)
+        self._state = DatabaseState(run=str(self._folder.path), boot=boot_id())
 
     def run(self) -> None:
-        """Run the database until somebody ends it, and leave word of how that went."""
-        self._entry.write(self._kept)
+        """Run and check the database, and store the outcome for `harness down`."""
+        self._update()
         try:
             pipeline.run(
-                self._asked.spec, self._folder, plan=Plan(), password=self._asked.password,
-                say=lambda text: self._starter.tell(doing=text),
-                phases=recording_phases(self._attend),
+                self._launch.spec, self._folder, plan=Plan(), password=self._launch.password,
+                say=lambda text: self._parent.send(progress=text),
+                phases=recording_phases(self._record),
             )  # fmt: skip
         except Exception as e:
-            if not self._kept.url:
+            if not self._state.url:
                 raise
-            if not isinstance(e, HarnessError):
-                traceback.print_exc()
-            self._leave(error=in_words(e))
+            self._update(ended=True, error=_encoded(e))
         else:
-            self._leave()
+            self._update(ended=True)
 
-    def _leave(self, error: tuple[str, str] | None = None) -> None:
-        self._entry.write(msgspec.structs.replace(self._kept, ended=True, error=error))
+    def _update(self, **fields: Any) -> None:
+        self._state = msgspec.structs.replace(self._state, **fields)
+        self._file.write(self._state)
 
-    async def _attend(self, run: RunContext) -> None:
-        """Do what is asked for by requests, until that is the end."""
+    async def _record(self, run: RunContext) -> None:
         run.begin("attend", "waiting for the database to accept writes")
         _, error = await await_recovery(run, run.env.now(), READY_S)
         if error is not None:
             raise Unreachable(error)
         with (run.folder.path / "logs" / "harness.log").open("ab") as log:
             os.dup2(log.fileno(), 2)
-        for number in (signal.SIGINT, signal.SIGTERM):  # the server hears them, and ends
+        for number in (signal.SIGINT, signal.SIGTERM):  # the HTTP server handles them, and exits
             signal.signal(number, signal.SIG_IGN)
         assert isinstance(run.workload, RecordingWorkload)
-        assert isinstance(run.env, ServesApplications)
         async with run.workload.recording(run):
-            await self._serve(run, Attended(run, run.env))
+            await self._serve(run, Controller(run))
 
-    async def _serve(self, run: RunContext, database: Attended) -> None:
-        """Answer requests until one of them, or a signal, ends the database."""
-        await database.described()  # what can't be told is an error of the start
-        token = secrets.token_urlsafe()
-
-        def end() -> None:
-            server.should_exit = True
-
-        config = uvicorn.Config(
-            application(database, token, end), log_level="warning", lifespan="off",
-            timeout_graceful_shutdown=REQUEST_S,
-        )  # fmt: skip
-        server = uvicorn.Server(config)
-        with socket.create_server((LOOPBACK, 0)) as listener:
-            url = f"http://{LOOPBACK}:{listener.getsockname()[1]}"
-            self._kept = msgspec.structs.replace(self._kept, url=url, token=token)
-            self._entry.write(self._kept)
-            self._starter.leave(ready=True)
-            watching = asyncio.create_task(_watch(run, end))
-            await server.serve(sockets=[listener])
-            self._kept = msgspec.structs.replace(self._kept, ending=True)
-            self._entry.write(self._kept)
-        await database.close()
-        database.record()
-        if watching.done():
-            await watching
-        watching.cancel()
+    async def _serve(self, run: RunContext, controller: Controller) -> None:
+        """Serve requests until one of them, or a signal, stops the database."""
+        await controller.status()  # if this fails, the startup fails
+        server = ApiServer(controller)
+        self._update(url=server.url, token=server.token)
+        self._parent.finish(ready=True)
+        watchdog = asyncio.create_task(_watch_helpers(run, server.stop))
+        await server.serve_requests()
+        self._update(ending=True)
+        await controller.close()
+        controller.record()
+        if watchdog.done():
+            await watchdog
+        watchdog.cancel()
 
 
-async def _watch(run: RunContext, end: Callable[[], None]) -> None:
-    """End the database when a process without which faults, or their ends, are not possible has
-    ended. Raises `EnvironmentFailed` then."""
+async def _watch_helpers(run: RunContext, stop: Callable[[], None]) -> None:
+    """Stop the database and raise `EnvironmentFailed` when a process exits that is needed to inject
+    or heal faults."""
     lost: list[str] = []
     while not lost:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         lost = await run.env.helpers_ended()
-    end()
+    stop()
     raise EnvironmentFailed(
         f"{' and '.join(lost)} exited unexpectedly, so the database was stopped"
     )
 
 
+def _run_background(name: str, launch: Launch, parent: Parent) -> None:
+    def interrupt_if_abandoned() -> None:
+        sys.stdin.read()
+        if parent.waiting:
+            os.kill(os.getpid(), signal.SIGINT)
+
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    threading.Thread(target=interrupt_if_abandoned, daemon=True).start()
+    file = StateFile(name)
+    if not file.claim():
+        raise UsageError(
+            f"database {name!r} is already running; reuse it with `harness up --reuse`, "
+            "or stop it with `harness down`"
+        )
+    previous = file.read()
+    if previous is not None and not previous.ended:
+        parent.send(progress=f"{clean_up_killed(file, previous)}\n")
+    try:
+        Background(launch, file, parent).run()
+    except BaseException:
+        file.remove()
+        raise
+
+
+# --- the pytest fixture
+
+
+class _FixtureServer(ApiServer):
+    def handle_exit(self, *_: object, **__: object) -> None:
+        """Ignore signals: see `_run_fixture`."""
+
+
+def _run_fixture(launch: Launch, parent: Parent) -> None:
+    # Only the end of the input stops this database. That also happens if pytest is killed.
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)
+    parts = assemble(launch.spec, Path(launch.folder), password=launch.password)
+    if parts.env.simulated:
+        raise UsageError(
+            "a database for your own tests needs real servers; the simulated environment is "
+            "not supported"
+        )
+    if isinstance(parts.env, ServesApplications):
+        parts.env.admit(None)
+    parent.send(ready=True)
+    if sys.stdin.readline():  # the `with` block begins
+        asyncio.run(_run_until_eof(RunContext(parts, Run(Path(launch.folder))), parent))
+
+
+async def _run_until_eof(run: RunContext, parent: Parent) -> None:
+    controller = Controller(run, always_settle=True)
+    serving = asyncio.create_task(_start_and_serve(run, controller, parent))
+    await asyncio.to_thread(sys.stdin.read)
+    serving.cancel()
+    run.undo.callback(shutil.rmtree, run.folder.path / "data", ignore_errors=True)
+    run.undo.push_async_callback(run.env.close)
+    run.undo.push_async_callback(run.target.close)
+    async with asyncio.timeout(STOP_S), run.undo:
+        await asyncio.wait([serving])
+        await controller.close(cancel=True)
+
+
+async def _start_and_serve(run: RunContext, controller: Controller, parent: Parent) -> None:
+    try:
+        run.folder.path.mkdir(parents=True, exist_ok=True)
+        await run.env.open()
+        await run.target.start()
+        server = _FixtureServer(controller)
+    except Exception as e:
+        parent.fail(e)
+    else:
+        parent.finish(ready=[server.url, server.token, list(run.env.nodes)])
+        await server.serve_requests()
+
+
 def main() -> None:
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    asked = msgspec.convert(json.loads(sys.stdin.readline()), Asked)
-    starter, entry = Starter(), Entry(asked.name)
+    launch = msgspec.convert(json.loads(sys.stdin.readline()), Launch)
+    parent = Parent()
     try:
-        if not entry.claim():
-            raise UsageError(
-                f"database {asked.name!r} is already running; reuse it with `harness up --reuse`, "
-                "or stop it with `harness down`"
-            )
-        before = entry.read()
-        if before is not None and not before.ended:
-            starter.tell(note=of_the_killed(entry, before))
-        try:
-            Keeper(asked, entry, starter).run()
-        except BaseException:
-            entry.remove()
-            raise
+        if launch.name is None:
+            _run_fixture(launch, parent)
+        else:
+            _run_background(launch.name, launch, parent)
     except Exception as e:
-        if not isinstance(e, HarnessError):
-            traceback.print_exc()
-        starter.leave(error=in_words(e))
+        if not parent.waiting:  # standard error is the only place left for it
+            raise
+        parent.fail(e)
         sys.exit(1)
 
 

@@ -5,31 +5,24 @@ with Database(Spec(target="redis"), folder) as database:
     with database.fault("partition-primary"):
         client.set("a", 1)
 
-It runs in a process of its own (`server`), as the tests may have imported a package
-`targets` of theirs, beside which ours can't be imported.
+The database runs in a `daemon` process, because the tests may have imported their own package
+`targets`, which would hide ours.
 """
 
 from __future__ import annotations
 
-import contextlib
-import itertools
-import json
-import subprocess
-import threading
-from collections.abc import Iterator, Sequence
-from concurrent.futures import Future
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-import msgspec
-
-from harness import errors
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address
-from harness.inputs.search_path import python_command, with_users_path
 from harness.spec import Spec
+from harness.testing.launcher import Daemon, Launch, request
+
+_EXITED = "the process that manages the database has exited"
 
 
 class Database:
@@ -40,29 +33,16 @@ class Database:
         """`spec`: its target, environment, nodes, binary and options count. `folder`: for logs and
         data. `password`: of the servers."""
         self._nodes: Sequence[str] = ()
-        self._numbers = itertools.count()
-        self._answers: dict[int, Future[Any]] = {}
-        self._lock = threading.Lock()
-        self._process = subprocess.Popen(
-            python_command("harness.testing.server"), stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, text=True, encoding="utf-8", start_new_session=True,
-            env=with_users_path(),
-        )  # fmt: skip
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-        try:
-            told = msgspec.to_builtins(spec)
-            self._ask("make", spec=told, folder=str(folder.absolute()), password=password)
-        except BaseException:
-            self._end()
-            raise
+        self._api: tuple[str, str] | None = None  # URL and token, while the database runs
+        self._daemon = Daemon(
+            Launch(name=None, spec=spec, folder=str(folder.absolute()), password=password)
+        )
+        self._await_step()  # the daemon validates the spec
 
     def __enter__(self) -> Database:
-        try:
-            self._nodes = self._ask("start")
-        except BaseException:
-            self._end()
-            raise
+        self._daemon.send("start")
+        url, token, self._nodes = self._await_step()
+        self._api = url, token
         return self
 
     def __exit__(
@@ -71,52 +51,33 @@ class Database:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        code = self._end()
+        self._api = None
+        code = self._daemon.close()
         if code and error is None:
             raise EnvironmentFailed(
                 "the database did not shut down cleanly: the process that manages it exited with "
                 f"code {code}"
             )
 
-    def _end(self) -> int:
-        """End the process, which stops the target first; return its exit code."""
-        assert self._process.stdin is not None
-        with contextlib.suppress(OSError):
-            self._process.stdin.close()
-        self._reader.join()
-        return self._process.wait()
+    def _await_step(self) -> Any:
+        """Return the result of a startup step. Stop the daemon if it fails or is interrupted."""
+        try:
+            result = self._daemon.receive()
+            if result is None:
+                raise EnvironmentFailed(_EXITED)
+        except BaseException:
+            self._daemon.close()
+            raise
+        return result
 
-    def _read(self) -> None:
-        assert self._process.stdout is not None
-        with self._process.stdout as output:
-            for line in output:
-                answer = json.loads(line)
-                future = self._answers.pop(answer["id"])
-                if "error" in answer:
-                    name, message = answer["error"]
-                    future.set_exception(getattr(errors, name)(message))
-                else:
-                    future.set_result(answer["ok"])
-        with self._lock:
-            left, self._answers = self._answers, {}
-        for future in left.values():
-            future.set_exception(
-                EnvironmentFailed("the process that manages the database has exited")
-            )
-
-    def _ask(self, do: str, **given: Any) -> Any:
-        assert self._process.stdin is not None
-        future: Future[Any] = Future()
-        number = next(self._numbers)
-        request = json.dumps({"id": number, "do": do, "with": given})
-        with self._lock:
-            self._answers[number] = future
-            try:
-                self._process.stdin.write(request + "\n")
-                self._process.stdin.flush()
-            except (OSError, ValueError) as e:
-                raise EnvironmentFailed("the process that manages the database has exited") from e
-        return future.result()
+    def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+        api = self._api
+        if api is None:
+            raise EnvironmentFailed(_EXITED if self._nodes else "the database has not been started")
+        try:
+            return request(*api, method, path, body)
+        except ConnectionError as e:
+            raise EnvironmentFailed(_EXITED) from e
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -125,12 +86,15 @@ class Database:
 
     def primary(self, shard: str = "s1") -> str | None:
         """Return the primary of a shard, as clients are told; None while none is known."""
-        found: str | None = self._ask("primary", shard=shard)
+        found: str | None = self._request("GET", "/routing")["primaries"].get(shard)
         return found
 
     def address(self, node: str) -> Address:
         """Return the address at which a client reaches a node; partitions cut it, too."""
-        host, port = self._ask("address", node=node)
+        addresses = self._request("GET", "/routing")["addresses"]
+        if node not in addresses:
+            raise UsageError(f"unknown node {node!r}; available: {', '.join(addresses)}")
+        host, port = addresses[node]
         return host, port
 
     @contextmanager
@@ -139,9 +103,9 @@ class Database:
         see docs/faults.md; those that are left out are drawn. Yields what was done; on healing,
         `effect` is added to it. Raises `UsageError` if it is not possible here, or now, or does not
         take these arguments."""
-        number, told = self._ask("inject", name=name, arguments=arguments)
+        fault = self._request("POST", "/faults", {**arguments, "fault": name})
         try:
-            yield told
+            yield fault["did"]
         finally:
-            told["effect"] = self._ask("heal", number=number)
-            self._ask("settle")
+            (healed,) = self._request("DELETE", f"/faults/{fault['number']}")
+            fault["did"]["effect"] = healed["effect"]

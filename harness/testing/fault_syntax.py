@@ -1,8 +1,8 @@
-"""Faults as people ask for them: `kill primary`, `partition n2`, `slow replica` with `delay_ms`.
+"""Parses a requested fault: `kill primary`, `partition n2`, or `slow replica` with `delay_ms`.
 
-The same words are those of `harness fault`, of requests by HTTP and of `Database.fault`. What is
-asked for in such words is done or refused: a plan that finds the primary killed already takes
-another node, which would surprise somebody who has named it.
+`harness fault`, the HTTP API and `Database.fault` share this syntax. A request is carried out as
+written or rejected. A plan, in contrast, picks another node if the primary is already down, which
+would surprise a user who has named the primary.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from harness.running.plan import completed
 _UNNUMBERED = re.compile(r"(replica|helper)(?=$| of )")
 
 
-def asked(
+def parse_fault(
     text: str,
     given: Mapping[str, Any],
     rng: random.Random,
     system: System[Any, Any],
     commands: Mapping[str, str] = catalogue.NO_COMMANDS,
 ) -> tuple[Fault, Arguments]:
-    """Return a fault and its arguments; those that are left out are drawn. `text`: its name, and
-    after a blank on what it acts. `given`: other arguments, which may be texts. `commands`: faults
-    of the user's own. Raises `UsageError`, or `Skipped` if that is not possible now."""
+    """Return a fault and its arguments; omitted arguments are chosen at random. `text`: the fault's
+    name, optionally followed by its victim. `given`: other arguments, possibly as text. `commands`:
+    user-defined faults. Raises `UsageError`, or `Skipped` if the fault is not possible now."""
     name, _, victim = (text, "", "") if text in commands else text.strip().partition(" ")
     arguments = dict(given)
     if name == "partition" and f"partition-{victim}" in names(catalogue.GROUP):

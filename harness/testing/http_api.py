@@ -1,13 +1,13 @@
-"""The requests by which tests in any language disturb a database: HTTP on the loopback interface.
+"""The HTTP API that controls a running database, on the loopback interface.
 
-    GET /              what runs, and at which addresses
+    GET /              the nodes, their state, and the active faults
+    GET /routing       the primaries and the client addresses
     POST /faults       {"fault": "kill primary", "for": "5s"}
-    DELETE /faults     heal all, or one: /faults/1
-    DELETE /           end it, and judge what was recorded
+    DELETE /faults     heal all faults, or one: /faults/1
+    DELETE /           stop the database, and check the recorded commands
 
-Every request has the header `Authorization: Bearer TOKEN`. Pages of other sites can have a browser
-send requests to this machine: they lack the token, and are refused by their names before anybody
-looks at it.
+Every request needs the header `Authorization: Bearer TOKEN`. A web page can make a browser send
+requests to this machine, so requests with a foreign Host or any Origin are rejected first.
 """
 
 from __future__ import annotations
@@ -28,21 +28,24 @@ from starlette.routing import Route
 from harness.errors import HarnessError, UsageError
 from harness.inputs.code import place, said
 from harness.inputs.typed import seconds
-from harness.testing.controller import Attended
+from harness.testing.controller import Controller
 
-LONGEST = 1 << 16  # bytes of a request
+MAX_BODY_BYTES = 1 << 16
 HOSTS = ["127.0.0.1", "localhost"]
-Answer = Callable[[Request], Awaitable[Any]]
+Handler = Callable[[Request], Awaitable[Any]]
 
 
-class Control:
-    """The answers to requests. `token`: of who may ask. `end`: ends the database."""
+class _Handlers:
+    """The request handlers. `end`: stops the database."""
 
-    def __init__(self, database: Attended, token: str, end: Callable[[], None]) -> None:
+    def __init__(self, database: Controller, token: str, end: Callable[[], None]) -> None:
         self._database, self._token, self._end = database, token, end
 
     async def describe(self, request: Request) -> Any:
-        return await self._database.described()
+        return await self._database.status()
+
+    async def routing(self, request: Request) -> Any:
+        return self._database.routing()
 
     async def inject(self, request: Request) -> Any:
         given = await _body(request)
@@ -68,10 +71,10 @@ class Control:
         self._end()
         return {}
 
-    def answering(self, answer: Answer) -> Callable[[Request], Awaitable[Response]]:
-        """Return an answer in JSON, for who may ask."""
+    def endpoint(self, handler: Handler) -> Callable[[Request], Awaitable[Response]]:
+        """Wrap a handler: check the token, and encode its result or error as JSON."""
 
-        async def answered(request: Request) -> Response:
+        async def respond(request: Request) -> Response:
             given = request.headers.get("Authorization", "")
             if "Origin" in request.headers:
                 return _json(
@@ -84,7 +87,7 @@ class Control:
                     401,
                 )
             try:
-                return _json(await answer(request))
+                return _json(await handler(request))
             except UsageError as e:
                 return _json({"error": str(e)}, 400)
             except (HarnessError, OSError, TimeoutError) as e:
@@ -92,16 +95,16 @@ class Control:
             except Exception as e:
                 return _json({"error": place(e) or said(e)}, 500)
 
-        return answered
+        return respond
 
 
 async def _body(request: Request) -> dict[str, Any]:
-    """Return the members of a request. Raises `UsageError`."""
+    """Return the JSON object in a request. Raises `UsageError`."""
     data = b""
     async for part in request.stream():
         data += part
-        if len(data) > LONGEST:
-            raise UsageError(f"the request body is larger than the limit of {LONGEST} bytes")
+        if len(data) > MAX_BODY_BYTES:
+            raise UsageError(f"the request body is larger than the limit of {MAX_BODY_BYTES} bytes")
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (msgspec.MsgspecError, UnicodeError) as e:
@@ -112,15 +115,16 @@ def _json(document: Any, status: int = 200) -> Response:
     return Response(msgspec.json.encode(document), status, media_type="application/json")
 
 
-def application(database: Attended, token: str, end: Callable[[], None]) -> Starlette:
-    """Return the application for a database that runs."""
-    control = Control(database, token, end)
+def application(database: Controller, token: str, end: Callable[[], None]) -> Starlette:
+    """Return the ASGI application for a running database."""
+    handlers = _Handlers(database, token, end)
     routes = [
-        Route("/", control.answering(control.describe), methods=["GET"]),
-        Route("/", control.answering(control.end), methods=["DELETE"]),
-        Route("/faults", control.answering(control.inject), methods=["POST"]),
-        Route("/faults", control.answering(control.heal), methods=["DELETE"]),
-        Route("/faults/{number:int}", control.answering(control.heal), methods=["DELETE"]),
+        Route("/", handlers.endpoint(handlers.describe), methods=["GET"]),
+        Route("/routing", handlers.endpoint(handlers.routing), methods=["GET"]),
+        Route("/", handlers.endpoint(handlers.end), methods=["DELETE"]),
+        Route("/faults", handlers.endpoint(handlers.inject), methods=["POST"]),
+        Route("/faults", handlers.endpoint(handlers.heal), methods=["DELETE"]),
+        Route("/faults/{number:int}", handlers.endpoint(handlers.heal), methods=["DELETE"]),
     ]
     guard = Middleware(TrustedHostMiddleware, allowed_hosts=HOSTS)
     return Starlette(routes=routes, middleware=[guard])

@@ -1,13 +1,14 @@
-"""Databases in the background, as commands see them: start one, ask it, wait for its end."""
+"""The client side of a `daemon`: start the process, send it requests, and wait for its exit."""
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import subprocess
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from urllib.parse import urlsplit
 
 import msgspec
@@ -16,104 +17,147 @@ from harness import errors
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.inputs.search_path import python_command, with_users_path
 from harness.spec import Spec
-from harness.testing.state_file import Entry, Kept, of_the_killed
+from harness.testing.state_file import DatabaseState, StateFile, clean_up_killed
 
-ANSWER_S = 300.0  # the longest that a fault, or its end, may take
+REQUEST_TIMEOUT_S = 300.0  # the longest that injecting or healing a fault may take
 
 
-class Asked(msgspec.Struct, kw_only=True):
-    """What the process of a database is asked for. `results`: the folder for the results of
-    runs."""
+class Launch(msgspec.Struct, kw_only=True):
+    """The first line of a daemon's input.
 
-    name: str
+    Attributes:
+        name: The name of a background database. None for the fixture, whose database records
+            nothing and stops when the daemon's input ends.
+        folder: The folder for the results of runs; for the fixture, that for logs and data.
+    """
+
+    name: str | None
     spec: Spec
-    results: str
+    folder: str
     password: str | None = None
 
 
-def start(
-    entry: Entry, spec: Spec, results: Path, password: str | None, say: Callable[[str], None]
-) -> None:
-    """Start a database; return when it takes writes. `say`: is told what happens until then. Raises
-    `HarnessError`."""
-    with entry.log.open("ab") as log:
-        process = subprocess.Popen(
+class Daemon:
+    """A daemon process, as its parent sees it. `log`: receives its standard error."""
+
+    def __init__(self, launch: Launch, log: IO[bytes] | None = None) -> None:
+        self._process = subprocess.Popen(
             python_command("harness.testing.daemon"), stdin=subprocess.PIPE,
             stdout=subprocess.PIPE, stderr=log, text=True, encoding="utf-8",
             start_new_session=True, env=with_users_path(),
         )  # fmt: skip
-    assert process.stdin is not None
-    assert process.stdout is not None
-    asked = Asked(name=entry.name, spec=spec, results=str(results.absolute()), password=password)
-    process.stdin.write(json.dumps(msgspec.to_builtins(asked)) + "\n")
-    process.stdin.flush()
-    for line in process.stdout:  # if this process ends before the last one, so does the other
-        told = json.loads(line)
-        if "error" in told:
-            process.wait()
-            raise _error(*told["error"])
-        if "ready" in told:
-            return
-        say(told.get("doing") or f"{told['note']}\n")
-    raise EnvironmentFailed(
-        f"the background process that manages the database exited during startup; see {entry.log}"
-    )
+        self.send(msgspec.to_builtins(launch))
+
+    def send(self, message: Any) -> None:
+        assert self._process.stdin is not None
+        with contextlib.suppress(OSError):  # `receive` then finds that the daemon has exited
+            self._process.stdin.write(json.dumps(message) + "\n")
+            self._process.stdin.flush()
+
+    def receive(self, say: Callable[[str], None] = lambda text: None) -> Any:
+        """Return the result of the next startup step; None if the daemon has exited. `say`:
+        receives progress messages. Raises the daemon's `HarnessError`."""
+        assert self._process.stdout is not None
+        for line in self._process.stdout:
+            message = json.loads(line)
+            if "error" in message:
+                self.close()
+                raise _error(*message["error"])
+            if "ready" in message:
+                return message["ready"]
+            say(message["progress"])
+        return None
+
+    def close(self) -> int:
+        """Close the daemon's input, and return its exit code once it has exited."""
+        for pipe in (self._process.stdin, self._process.stdout):
+            assert pipe is not None
+            with contextlib.suppress(OSError):
+                pipe.close()
+        return self._process.wait()
 
 
-def describe(entry: Entry) -> dict[str, Any]:
-    """Return what a database says of itself, with the variables by which tests send requests."""
-    told: dict[str, Any] = ask(entry, "GET", "/")
-    kept = entry.read()
-    assert kept is not None
-    told["variables"] |= {"HARNESS_URL": kept.url, "HARNESS_TOKEN": kept.token}
-    return told
-
-
-def ask(entry: Entry, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
-    """Send a request to a database, and return the answer. Raises `HarnessError`."""
-    kept = entry.read()
-    if not entry.runs:
-        raise Unreachable(f"database {entry.name!r} has stopped; run `harness down` to see why")
-    if kept is None or not kept.url:
-        raise UsageError(f"database {entry.name!r} has not started yet")
-    if kept.ending:
-        raise Unreachable(f"database {entry.name!r} is being stopped")
-    connection = http.client.HTTPConnection(str(urlsplit(kept.url).netloc), timeout=ANSWER_S)
+def request(
+    url: str, token: str, method: str, path: str, body: Mapping[str, Any] | None = None
+) -> Any:
+    """Send a request to a daemon and return the response. Raises `HarnessError` for an error
+    response, and `ConnectionError` if there is no response."""
+    connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=REQUEST_TIMEOUT_S)
+    text = None if body is None else json.dumps(body)
     try:
-        connection.request(
-            method, path, None if body is None else json.dumps(body),
-            {"Authorization": f"Bearer {kept.token}"},
-        )  # fmt: skip
+        connection.request(method, path, text, {"Authorization": f"Bearer {token}"})
         response = connection.getresponse()
-        answer = json.loads(response.read())
+        document = json.loads(response.read())
     except (OSError, http.client.HTTPException, ValueError) as e:
-        raise Unreachable(f"database {entry.name!r} is not responding: {e}") from e
+        raise ConnectionError(str(e)) from e
     finally:
         connection.close()
     if response.status >= 400:
         kind = UsageError if response.status < 500 else EnvironmentFailed
-        raise kind(answer["error"])
-    return answer
-
-
-def end(entry: Entry) -> Kept:
-    """End a database, and wait until it has stopped; return what is known of it, for the last time.
-    Raises `HarnessError` if it did not end in order."""
-    kept = entry.read()
-    if entry.runs and not (kept is not None and kept.ending):
-        ask(entry, "DELETE", "/")
-    entry.claim(wait=True)
-    kept = entry.read()
-    entry.remove()
-    if kept is None:
-        raise Unreachable(f"database {entry.name!r} is not running")
-    if not kept.ended:
-        raise Unreachable(of_the_killed(entry, kept))
-    if kept.error is not None:
-        raise _error(*kept.error)
-    return kept
+        raise kind(document["error"])
+    return document
 
 
 def _error(kind: str, message: str) -> Exception:
     error: Exception = getattr(errors, kind)(message)
     return error
+
+
+# --- background databases
+
+
+def start(
+    file: StateFile, spec: Spec, results: Path, password: str | None, say: Callable[[str], None]
+) -> None:
+    """Start a background database, and return when it accepts writes. `say`: receives progress
+    messages. Raises `HarnessError`."""
+    launch = Launch(name=file.name, spec=spec, folder=str(results.absolute()), password=password)
+    with file.log.open("ab") as log:
+        daemon = Daemon(launch, log)
+    if daemon.receive(say) is None:
+        raise EnvironmentFailed(
+            "the background process that manages the database exited during startup; see "
+            f"{file.log}"
+        )
+
+
+def describe(file: StateFile) -> dict[str, Any]:
+    """Return a database's status, with the variables that tests need to send it requests."""
+    status: dict[str, Any] = ask(file, "GET", "/")
+    state = file.read()
+    assert state is not None
+    status["variables"] |= {"HARNESS_URL": state.url, "HARNESS_TOKEN": state.token}
+    return status
+
+
+def ask(file: StateFile, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+    """Send a request to a background database and return the response. Raises `HarnessError`."""
+    state = file.read()
+    if not file.is_running:
+        raise Unreachable(f"database {file.name!r} has stopped; run `harness down` to see why")
+    if state is None or not state.url:
+        raise UsageError(f"database {file.name!r} has not started yet")
+    if state.ending:
+        raise Unreachable(f"database {file.name!r} is being stopped")
+    try:
+        return request(state.url, state.token, method, path, body)
+    except ConnectionError as e:
+        raise Unreachable(f"database {file.name!r} is not responding: {e}") from e
+
+
+def end(file: StateFile) -> DatabaseState:
+    """Stop a background database, wait for its daemon to exit, and return its final state. Raises
+    `HarnessError` if it did not shut down cleanly."""
+    state = file.read()
+    if file.is_running and not (state is not None and state.ending):
+        ask(file, "DELETE", "/")
+    file.claim(wait=True)
+    state = file.read()
+    file.remove()
+    if state is None:
+        raise Unreachable(f"database {file.name!r} is not running")
+    if not state.ended:
+        raise Unreachable(clean_up_killed(file, state))
+    if state.error is not None:
+        raise _error(*state.error)
+    return state

@@ -1,8 +1,8 @@
-"""Databases that run in the background, by name: a file for each, which only its owner can read.
+"""The state files of background databases: one per name, readable only by its owner.
 
-The process that keeps a database locks its file for as long as it lives, so the lock tells whether
-it runs, however that process ended. Its number would not: after a while another process has it. The
-files are where they survive a restart of the machine, so that somebody can say what happened.
+A daemon locks its state file for as long as it lives, so the lock shows whether it is running, even
+after SIGKILL. A pid would not, because pids are reused. The files survive a reboot, so that
+`harness down` can report what happened.
 """
 
 from __future__ import annotations
@@ -21,18 +21,24 @@ import msgspec
 from harness.errors import UsageError
 from harness.printing import command_line
 
-LONGEST = 240  # bytes of a file name, without what follows
-SIZE = 1 << 15  # bytes of a file
-TRIES, TRY_AGAIN_S = 10, 0.02  # who only looks holds the lock for a moment
+MAX_NAME_BYTES = 240  # of a file name, without its suffix
+FILE_BYTES = 1 << 15
+TRIES, RETRY_S = 10, 0.02  # `is_running` holds a shared lock for a moment
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known of a database. `run`: the folder of its results. `url`, `token`: where its
-    process takes requests, and by which token; empty while it starts. `boot`: which start of the
-    machine it was. `ending`: its process takes no more requests; `ended`: it has stopped
-    everything; `error`: the kind and the message of what made it do so, if nobody had asked for
-    that."""
+class DatabaseState(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of a state file.
+
+    Attributes:
+        run: The folder of the database's results.
+        url: The address of the daemon's HTTP API; empty during startup.
+        token: The bearer token for that API.
+        boot: The machine's boot id when the database started.
+        ending: Whether the daemon has stopped accepting requests.
+        ended: Whether the daemon has stopped all processes.
+        error: The class name and message of the error that stopped the database, if any.
+    """
 
     run: str
     url: str = ""
@@ -43,13 +49,13 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     error: tuple[str, str] | None = None
 
 
-def boot() -> str:
-    """Return what tells this start of the machine from others; nothing where that is unknown."""
+def boot_id() -> str:
+    """Return the id of the machine's current boot; empty if the system has none."""
     return BOOT.read_text().strip() if BOOT.exists() else ""
 
 
 def folder() -> Path:
-    """Return the folder of the files, made if it is missing. Raises `UsageError`."""
+    """Return the folder of the state files, and create it if needed. Raises `UsageError`."""
     given = os.environ.get("XDG_STATE_HOME", "")
     try:
         base = Path(given) if given.startswith("/") else Path.home() / ".local" / "state"
@@ -69,20 +75,20 @@ def _as_file(name: str) -> str:
     return name.replace("%", "%25").replace("/", "%2F")
 
 
-class Entry:
-    """The file of one database, and its lock. `name`: any text, as folders are called anything."""
+class StateFile:
+    """The state file of one database. `name`: any text, since it defaults to a folder's name."""
 
     def __init__(self, name: str) -> None:
-        if not 0 < len(os.fsencode(_as_file(name))) <= LONGEST:
-            raise UsageError(f"--name must have 1 to {LONGEST} characters, not {len(name)}")
+        if not 0 < len(os.fsencode(_as_file(name))) <= MAX_NAME_BYTES:
+            raise UsageError(f"--name must have 1 to {MAX_NAME_BYTES} characters, not {len(name)}")
         self.name = name
         self.path = folder() / f"{_as_file(name)}.json"
         self.log = self.path.with_suffix(".log")
         self._held: int | None = None
 
     def claim(self, *, wait: bool = False) -> bool:
-        """Lock the file, made if it is missing; return whether that was possible. `wait`: for the
-        end of the process that has it."""
+        """Create the file if needed and lock it; return whether that succeeded. `wait`: block until
+        the process that holds the lock has exited."""
         for _ in range(TRIES):
             held = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
@@ -93,15 +99,15 @@ class Entry:
                     self._held = held
                     return True
             except BlockingIOError:
-                time.sleep(TRY_AGAIN_S)
+                time.sleep(RETRY_S)
             finally:
                 if self._held != held:
                     os.close(held)
         return False
 
     @property
-    def runs(self) -> bool:
-        """Whether a process keeps the database."""
+    def is_running(self) -> bool:
+        """Whether a daemon holds the lock."""
         try:
             seen = os.open(self.path, os.O_RDONLY)
         except FileNotFoundError:
@@ -114,31 +120,31 @@ class Entry:
             os.close(seen)
         return False
 
-    def read(self) -> Kept | None:
-        """Return what is known; None while the database starts, or if it never has."""
+    def read(self) -> DatabaseState | None:
+        """Return the state; None if the daemon has not written one."""
         with contextlib.suppress(FileNotFoundError, ValueError):
-            return msgspec.convert(json.loads(self.path.read_text()), Kept)
+            return msgspec.convert(json.loads(self.path.read_text()), DatabaseState)
         return None
 
     def is_near(self) -> bool:
-        """Whether its results are below the present folder, or beside one that this is in. Others
-        are none of its business: somebody may be at work there."""
-        kept = self.read()
-        if kept is None:
+        """Return whether the database was started in a folder above or below the current one.
+        Other databases may belong to unrelated work, and are never chosen implicitly."""
+        state = self.read()
+        if state is None:
             return False
-        here, run = Path.cwd(), Path(kept.run)  # of a run in the folder of its test, in `results`
+        here, run = Path.cwd(), Path(state.run)  # FOLDER/results/TEST/RUN
         return here in run.parents or run.parents[2] in (here, *here.parents)
 
-    def write(self, kept: Kept) -> None:
-        """Write what is known, to the file that is claimed."""
+    def write(self, state: DatabaseState) -> None:
+        """Write the state to the locked file."""
         assert self._held is not None
-        text = json.dumps(msgspec.to_builtins(kept))  # which takes folders that are not in UTF-8
-        # Always of one length, so that nobody reads the end of what was there before.
-        os.pwrite(self._held, text.encode().ljust(SIZE), 0)
+        text = json.dumps(msgspec.to_builtins(state))  # msgspec rejects paths that are not UTF-8
+        # The fixed size overwrites all of the previous state.
+        os.pwrite(self._held, text.encode().ljust(FILE_BYTES), 0)
         os.fsync(self._held)
 
     def remove(self) -> None:
-        """Remove the file that is claimed, and give the name back."""
+        """Remove the locked file, which frees the name."""
         assert self._held is not None
         self.log.unlink(missing_ok=True)
         self.path.unlink(missing_ok=True)
@@ -147,29 +153,29 @@ class Entry:
 
 
 def usual_name() -> str:
-    """Return the name of a database for which none is given: that of the present folder."""
+    """Return the default name of a database: the name of the current folder."""
     return Path.cwd().name or "root"
 
 
-def every() -> list[Entry]:
-    """Return the databases that run, or whose end nobody has asked about."""
+def _all_files() -> list[StateFile]:
+    """Return the databases that are running, or have stopped without `harness down`."""
     files = (path.stem for path in sorted(folder().glob("*.json")))
-    return [Entry(file.replace("%2F", "/").replace("%25", "%")) for file in files]
+    return [StateFile(file.replace("%2F", "/").replace("%25", "%")) for file in files]
 
 
-def found(name: str | None) -> Entry:
-    """Return a database: that of a name, or else that of the present folder, or the only one near
-    it. Those that run come first. Raises `UsageError`."""
-    known = every()
-    running = [entry for entry in known if entry.runs] or known
+def find_database(name: str | None) -> StateFile:
+    """Return the database of this name. Without a name, return that of the current folder or the
+    only one near it, preferring running databases. Raises `UsageError`."""
+    known = _all_files()
+    running = [file for file in known if file.is_running] or known
     if name is not None:
-        chosen = [entry for entry in known if entry.name == name]
+        chosen = [file for file in known if file.name == name]
     else:
-        chosen = [entry for entry in running if entry.name == usual_name()]
-        chosen = chosen or [entry for entry in running if entry.is_near()]
+        chosen = [file for file in running if file.name == usual_name()]
+        chosen = chosen or [file for file in running if file.is_near()]
     if len(chosen) == 1:
         return chosen[0]
-    names = command_line(entry.name for entry in running)
+    names = command_line(file.name for file in running)
     if chosen:
         raise UsageError(f"several databases are running; pass --name with one of: {names}")
     which = "no database is running" if name is None else f"no database named {name!r} is running"
@@ -180,12 +186,12 @@ def found(name: str | None) -> Entry:
     raise UsageError(f"{which}: {names}")
 
 
-def of_the_killed(entry: Entry, kept: Kept) -> str:
-    """Return in words what happened to a database whose process could not stop it, and remove what
-    it left. The system has ended its servers."""
-    shutil.rmtree(Path(kept.run) / "data", ignore_errors=True)
-    how = "the machine was restarted" if kept.boot != boot() else "its process was killed"
+def clean_up_killed(file: StateFile, state: DatabaseState) -> str:
+    """Remove the data of a database whose daemon was killed, and return a message about it. The
+    operating system has already stopped its servers."""
+    shutil.rmtree(Path(state.run) / "data", ignore_errors=True)
+    how = "the machine was restarted" if state.boot != boot_id() else "its process was killed"
     return (
-        f"database {entry.name!r} has stopped because {how}; its logs and recorded data are in "
-        f"{kept.run}"
+        f"database {file.name!r} has stopped because {how}; its logs and recorded data are in "
+        f"{state.run}"
     )

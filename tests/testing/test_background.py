@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
 from harness.testing.launcher import end
-from harness.testing.state_file import Entry, Kept, boot, found
+from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_of
 from tests.repository.test_docs import blocks
 from tests.support.conditions import wait_until
@@ -206,13 +206,13 @@ def test_every_name_has_a_file_of_its_own(
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
-        entry = Entry(name)
+        entry = StateFile(name)
         assert entry.claim()
-        assert Entry(name).runs
-        assert found(name).path == entry.path
-        assert found(name).name == name
+        assert StateFile(name).is_running
+        assert find_database(name).path == entry.path
+        assert find_database(name).name == name
         entry.remove()
-        assert not Entry(name).runs
+        assert not StateFile(name).is_running
 
 
 def test_a_database_is_found_from_the_folders_around_it_only(
@@ -220,17 +220,17 @@ def test_a_database_is_found_from_the_folders_around_it_only(
 ) -> None:
     """Somebody else may be at work with the only one that runs."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    entry = Entry("shop")
+    entry = StateFile("shop")
     assert entry.claim()
-    entry.write(Kept(run=str(tmp_path / "shop" / "results" / "redis" / "today")))
+    entry.write(DatabaseState(run=str(tmp_path / "shop" / "results" / "redis" / "today")))
     for folder in ("shop/tests", "other", "."):
         (tmp_path / folder).mkdir(parents=True, exist_ok=True)
         monkeypatch.chdir(tmp_path / folder)
         if folder == "other":
             with pytest.raises(UsageError, match="in this folder; pass --name with one of: shop"):
-                found(None)
+                find_database(None)
         else:
-            assert found(None).path == entry.path
+            assert find_database(None).path == entry.path
     entry.remove()
 
 
@@ -239,11 +239,16 @@ def test_a_restart_of_the_machine_is_told_from_a_killed_process(
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     (tmp_path / "run" / "data").mkdir(parents=True)
-    for started, why in ((boot(), "its process was killed"), ("before", "the machine was restart")):
-        entry = Entry("shop")
+    for started, why in (
+        (boot_id(), "its process was killed"),
+        ("before", "the machine was restart"),
+    ):
+        entry = StateFile("shop")
         assert entry.claim()
-        entry.write(Kept(run=str(tmp_path / "run"), url="http://127.0.0.1:1", boot=started))
+        entry.write(
+            DatabaseState(run=str(tmp_path / "run"), url="http://127.0.0.1:1", boot=started)
+        )
         os.close(entry._held)  # as the system does
         with pytest.raises(Unreachable, match=why):
-            end(Entry("shop"))
+            end(StateFile("shop"))
     assert not (tmp_path / "run" / "data").exists()

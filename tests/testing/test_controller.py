@@ -14,7 +14,7 @@ from harness.errors import HarnessError
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, completed, fault_of, read
 from harness.running.context import RunContext
-from harness.testing.controller import Attended
+from harness.testing.controller import Controller
 from tests.support.exploration import seeds
 from tests.testing.test_fault_syntax import system
 
@@ -70,11 +70,11 @@ def test_the_history_has_whole_faults_one_after_the_other(system: Any, seed: int
     run: Any = SimpleNamespace(
         spec=SimpleNamespace(seed=seed, fault_commands={}), parts=SimpleNamespace(system=system),
         target=SimpleNamespace(settle=settle), faults=[], nemesis=nemesis, recorder=recorder,
-        now=lambda: len(recorder),
+        now=lambda: len(recorder), records=True,
     )  # fmt: skip
     run.perform = partial(RunContext.perform, run)
 
-    async def ask(database: Attended) -> None:
+    async def ask(database: Controller) -> None:
         await asyncio.sleep(rng.random() / 50)
         try:
             async with asyncio.timeout(rng.random() / 100):
@@ -87,7 +87,7 @@ def test_the_history_has_whole_faults_one_after_the_other(system: Any, seed: int
             pass
 
     async def play() -> None:
-        database = Attended(run, run)
+        database = Controller(run)
         await asyncio.gather(*(ask(database) for _ in range(12)))
         await database.close()
         written = len(recorder)

@@ -14,7 +14,7 @@ from harness.nemesis.protocol import NoPrimary
 from harness.nemesis.system import System
 from harness.running.assembly import assemble
 from harness.spec import Spec
-from harness.testing.fault_syntax import asked
+from harness.testing.fault_syntax import parse_fault
 
 
 @pytest.fixture
@@ -47,12 +47,14 @@ CUT_OFF = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
 def test_words_and_arguments(
     system: System[Any, Any], text: str, given: dict[str, Any], fault: str, arguments: Any
 ) -> None:
-    found, whole = asked(text, given, random.Random(1), system)
+    found, whole = parse_fault(text, given, random.Random(1), system)
     assert (found.name, whole) == (fault, arguments)
 
 
 def test_a_kind_of_partition_is_a_word(system: System[Any, Any]) -> None:
-    assert asked("partition halves", {}, random.Random(1), system)[0].name == "partition-halves"
+    assert (
+        parse_fault("partition halves", {}, random.Random(1), system)[0].name == "partition-halves"
+    )
 
 
 @pytest.mark.parametrize(
@@ -72,10 +74,10 @@ def test_what_means_nothing_is_refused(
     system: System[Any, Any], text: str, given: dict[str, Any], why: str
 ) -> None:
     with pytest.raises(UsageError, match=why):
-        asked(text, given, random.Random(1), system)
+        parse_fault(text, given, random.Random(1), system)
 
 
 def test_nothing_stands_in_for_a_primary_that_is_down(system: System[Any, Any]) -> None:
     system.down.add("n1")
     with pytest.raises(NoPrimary):
-        asked("kill primary", {}, random.Random(1), system)
+        parse_fault("kill primary", {}, random.Random(1), system)

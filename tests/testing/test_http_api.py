@@ -8,8 +8,8 @@ import pytest
 from starlette.testclient import TestClient
 
 from harness.errors import EnvironmentFailed, UsageError
-from harness.testing.controller import Begun
-from harness.testing.http_api import LONGEST, application
+from harness.testing.controller import ActiveFault
+from harness.testing.http_api import MAX_BODY_BYTES, application
 
 TOKEN = "secret"
 
@@ -20,13 +20,13 @@ class Recorded:
     def __init__(self) -> None:
         self.asked: list[Any] = []
 
-    async def inject(self, text: str, given: Any, for_s: float | None) -> Begun:
+    async def inject(self, text: str, given: Any, for_s: float | None) -> ActiveFault:
         if text == "refused":
             raise UsageError("not possible now")
         if text == "broken":
             raise EnvironmentFailed("the proxy ended")
         self.asked.append((text, given, for_s))
-        return Begun(number=1, fault=text, did={}, for_s=for_s)
+        return ActiveFault(number=1, fault=text, did={}, for_s=for_s)
 
     async def heal(self, number: int | None = None) -> list[Any]:
         self.asked.append(("heal", number))
@@ -68,7 +68,13 @@ def test_faults_are_asked_for(client: TestClient, database: Recorded) -> None:
 def test_others_are_refused(
     client: TestClient, database: Recorded, headers: Any, status: int
 ) -> None:
-    for method, path in (("GET", "/"), ("POST", "/faults"), ("DELETE", "/faults"), ("DELETE", "/")):
+    for method, path in (
+        ("GET", "/"),
+        ("GET", "/routing"),
+        ("POST", "/faults"),
+        ("DELETE", "/faults"),
+        ("DELETE", "/"),
+    ):
         assert client.request(method, path, headers=headers).status_code == status
     assert database.asked == []
 
@@ -84,7 +90,7 @@ def test_others_are_refused(
         (b'{"fault": "kill", "for": true}', 400, "must be a duration"),
         (b'{"fault": "kill", "for": "soon"}', 400, "expected a duration"),
         (b'{"fault": "kill", "for": -1}', 400, "must be a positive duration"),
-        (b'{"fault": "' + b"a" * LONGEST + b'"}', 400, "larger than the limit"),
+        (b'{"fault": "' + b"a" * MAX_BODY_BYTES + b'"}', 400, "larger than the limit"),
         (b'{"fault": "refused"}', 400, "not possible now"),
         (b'{"fault": "broken"}', 503, "the proxy ended"),
     ],

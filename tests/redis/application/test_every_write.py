@@ -31,7 +31,7 @@ from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.running.resolving import workload_of
 from harness.spec import Spec
-from harness.testing.controller import Attended
+from harness.testing.controller import Controller
 from tests.conftest import server
 from tests.redis.application.write_examples import (
     DATABASES,
@@ -121,7 +121,7 @@ def fail_over(
     async def application(run: RunContext) -> None:
         env = environment_of(run)
         async with recorded(run, env):
-            database = Attended(run, env)
+            database = Controller(run)
             with contextlib.closing(Client(env.public_address("n1")[1])) as client:
                 await asyncio.to_thread(examples.send, client, names, slice(-1))
                 await asyncio.to_thread(replicate, client)

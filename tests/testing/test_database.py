@@ -1,0 +1,52 @@
+"""The database of the pytest fixture: its errors, and its clean-up when the tests are killed."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.errors import EnvironmentFailed, UsageError
+from harness.spec import Spec
+from harness.testing.database import Database
+
+pytestmark = pytest.mark.real
+
+KILLED_DURING_A_FAULT = """
+import os, pathlib, signal
+from harness.spec import Spec
+from harness.testing.database import Database
+
+with Database(Spec(nodes=2), pathlib.Path("run")) as database, database.fault("pause n2"):
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def test_errors_keep_their_class(nothing_left: Path) -> None:
+    with pytest.raises(UsageError, match="needs real servers"):
+        Database(Spec(target="memorydb", environment="simulated"), nothing_left)
+    with Database(Spec(nodes=2), nothing_left) as database:
+        assert (database.nodes, database.primary()) == (["n1", "n2"], "n1")
+        assert database.primary("s9") is None
+        with pytest.raises(UsageError, match="unknown node 'n9'; available: n1, n2"):
+            database.address("n9")
+        with pytest.raises(UsageError, match="unknown fault"), database.fault("typo"):
+            pass
+        with database.fault("kill", victim="n2") as done:
+            assert done["node"] == "n2"
+        assert "effect" in done
+    with pytest.raises(EnvironmentFailed, match="has exited"):
+        database.primary()
+
+
+def test_the_database_stops_when_the_tests_are_killed(nothing_left: Path) -> None:
+    # The daemon inherits standard error, so this returns only after the daemon has exited.
+    done = subprocess.run(
+        [sys.executable, "-c", KILLED_DURING_A_FAULT], cwd=nothing_left, capture_output=True,
+        text=True, check=False,
+    )  # fmt: skip
+    assert (done.returncode, done.stderr) == (-9, "")
+    assert (nothing_left / "run" / "logs").exists()
+    assert not (nothing_left / "run" / "data").exists()
