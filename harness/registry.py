@@ -21,6 +21,7 @@ from harness.errors import UsageError
 from harness.inputs.code import place, said
 from harness.inputs.search_path import admit_users_modules
 
+_OWN_PACKAGES = ("harness", "targets")
 # Attributes that a class given as module:Class must have.
 _REQUIRED = {
     "target": ("features", "start", "topology"),
@@ -108,6 +109,20 @@ def plugins() -> list[Any]:
         with contextlib.suppress(ImportError):  # other databases work without this plug-in
             found.append(entry.load())
     return found
+
+
+def usable_names(group: str) -> list[str]:
+    """Return `names`, without the built-in classes that need a library which is not installed."""
+    return [name for name in names(group) if not _lacks_library(_registered(group)[name])]
+
+
+def _lacks_library(entry_point: EntryPoint) -> bool:
+    if entry_point.module.partition(".")[0] in _OWN_PACKAGES:
+        try:
+            entry_point.load()
+        except ImportError as e:  # `load` reports a missing module of our own
+            return (e.name or "").partition(".")[0] not in _OWN_PACKAGES
+    return False
 
 
 def _compat() -> Any:

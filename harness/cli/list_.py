@@ -23,7 +23,7 @@ from harness.inputs.placement import DECLARED, example
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
-from harness.registry import load, names
+from harness.registry import load, usable_names
 
 # Enough nodes for every fault; addresses that nothing is sent to.
 NODES = 5
@@ -71,25 +71,28 @@ def sections(kind: str, located: Places | None) -> Iterator[tuple[str, list[Row]
     """Yield the titles and entries of one of `KINDS`. With `located`, targets and faults say where
     they are available."""
     if kind == "targets":
-        rows = [(name, about(kind, name)) for name in names("harness.targets")]
+        rows = [(name, about(kind, name)) for name in usable_names("harness.targets")]
         if located is not None:
             rows = [(name, f"{text} ({_runs_in(name, *located)})") for name, text in rows]
         yield "targets (--target)" + (", with their environments" if located else ""), rows
     elif kind == "bugs":
         rows = [
             (bug, f"{name}: {first_sentence(text)}")
-            for name in names("harness.targets")
+            for name in usable_names("harness.targets")
             for bug, text in bugs_of(name).items()
         ]
         yield "deliberate bugs of the built-in targets (--bug)", rows
     elif kind == "environments":
         rows = []
-        for name in names("harness.environments"):
+        for name in usable_names("harness.environments"):
             options = ", ".join(options_of(name))
             rows.append((name, about(kind, name) + (options and f" ({options})")))
         yield "environments (--env)", rows
     elif kind == "workloads":
-        yield "workloads (--workload)", [(n, about(kind, n)) for n in names("harness.workloads")]
+        yield (
+            "workloads (--workload)",
+            [(n, about(kind, n)) for n in usable_names("harness.workloads")],
+        )
     elif kind == "models":
         yield from _models()
     else:
@@ -110,7 +113,7 @@ def _runs_in(target: str, found: Mapping[str, list[Located]], missing: Mapping[s
 
 def _models() -> Iterator[tuple[str, list[Row]]]:
     kinds = {
-        "data types": [(name, about("models", name)) for name in names("harness.models")],
+        "data types": [(name, about("models", name)) for name in usable_names("harness.models")],
         "isolation levels": [(n, first_sentence(level.promises)) for n, level in LEVELS.items()],
         "consistency models": [(name, "") for name in MODELS],
         "eventually consistent sets and counters": [
@@ -145,8 +148,8 @@ def places() -> Places:
     found: dict[str, list[Located]] = {}
     missing: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as folder:
-        for target in names("harness.targets"):
-            for environment in names("harness.environments"):
+        for target in usable_names("harness.targets"):
+            for environment in usable_names("harness.environments"):
                 try:
                     env = _environment(environment, Path(folder) / target)
                     made = _target(target, env)

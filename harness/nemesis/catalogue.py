@@ -8,7 +8,7 @@ from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
 from harness.nemesis.selection import in_order
 from harness.nemesis.user_command import UserCommand
-from harness.registry import built_in, load, names
+from harness.registry import load, names, usable_names
 from harness.spec import ALL, NONE
 
 GROUP = "harness.faults"
@@ -38,15 +38,7 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
 def every() -> list[Fault]:
     """Return all registered faults, by layer and name, except those of a built-in plug-in whose
     client library is not installed."""
-    return in_order([fault(name) for name in names(GROUP) if not _lacks_library(name)])
-
-
-def _lacks_library(name: str) -> bool:
-    try:
-        built_in(GROUP, name)
-    except ImportError:
-        return True
-    return False
+    return in_order([fault(name) for name in usable_names(GROUP)])
 
 
 def named(text: str, commands: Mapping[str, str] = NO_COMMANDS) -> list[Fault]:

@@ -16,14 +16,18 @@ T_co = TypeVar("T_co", bound=Database, covariant=True)
 
 @dataclass
 class System(Generic[E_co, T_co]):
-    """A target in an environment, of the types that a fault requires.
+    """A database in an environment, of the types that a fault requires.
 
-    `beyond_tolerance`: also inject what the target does not tolerate. `grudges`: the active ones,
-    by the number that `hold` returned. `down`, `paused`: processes that a fault has killed or
-    paused. `wiped`: wiped processes of the log that have not been readmitted. `failing`: those
-    whose disks fail. `borrowed`: what a fault has changed and gives back as it was before: no
-    other fault may change it meanwhile. `keys`: those that clients have used so far. `shapes`: how
-    faults have slowed down each link.
+    Attributes:
+        beyond_tolerance: Also inject faults that exceed the database's fault tolerance.
+        grudges: The active grudges, by the number that `hold` returned.
+        down: The processes that faults have killed.
+        paused: The processes that faults have paused or disconnected.
+        wiped: The log replicas that lost their data and have not been readmitted.
+        borrowed: Settings and shards that a fault will restore. No other fault may change them.
+        keys: The keys that clients have used so far.
+        failing: The processes whose disks are failing.
+        shapes: For each link, the arguments of `Network.shape` that faults have set.
     """
 
     env: E_co

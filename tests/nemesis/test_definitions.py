@@ -55,9 +55,9 @@ def test_reading_a_history_loads_no_class_of_a_user(monkeypatch: pytest.MonkeyPa
         assert not has_tag(name, "kills")
 
 
-def test_the_core_faults_load_without_the_redis_plugin() -> None:
+def test_the_core_faults_load_without_the_redis_library() -> None:
     program = (
-        "import sys; sys.modules['harness.redis.faults'] = None\n"
+        "import sys; sys.modules['redis'] = None\n"
         "from harness.nemesis import catalogue\n"
         "print(*(fault.name for fault in catalogue.named('all')))"
     )
@@ -90,3 +90,17 @@ def test_a_failed_step_heals_all_earlier_steps(failing_step: int, failing_heal: 
     with pytest.raises(EnvironmentFailed, match="cannot inject"):
         asyncio.run(Execution(system, {}).run([step(number) for number in range(3)]))
     assert healed == list(range(failing_step + 1))
+
+
+@pytest.mark.parametrize(
+    ("old_name", "name"),
+    [
+        ("harness.nemesis.kill:Kill", "kill"),
+        ("harness.nemesis.partition:PartitionOneWay", "partition-one-way"),
+        ("harness.nemesis.turn:PartitionTurn", "partition-turn"),
+        ("harness.nemesis.disk_errors:FullDisk", "full-disk"),
+        ("harness.nemesis.forks:Resync", "resync"),
+    ],
+)
+def test_a_released_class_name_selects_the_same_fault(old_name: str, name: str) -> None:
+    assert type(catalogue.fault(old_name)) is type(catalogue.fault(name))
