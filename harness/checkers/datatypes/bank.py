@@ -45,11 +45,11 @@ class ListedTransfers:
         for p in recorded.primary_pairs:
             by_bank.setdefault(p.invoke.value[0], []).append(p)
         for bank, pairs in by_bank.items():
-            _Ledger(bank, pairs, findings).check(self._initial)
+            _TransferList(bank, pairs, findings).check(self._initial)
         return findings.verdict(verdict.evidence) if findings else verdict
 
 
-class _Ledger:
+class _TransferList:
     """The list of the transfers of one bank: transactions append to it, or read it. So their
     isolation is judged as that of others, and the longest read tells the order of all."""
 

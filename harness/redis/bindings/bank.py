@@ -50,10 +50,10 @@ class RedisBank(Bank):
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         bank, asked = op.value
-        *names, ledger = self.keys_of(op)
+        *names, list_key = self.keys_of(op)
         if op.f == "read":
             gets = [("GET", name) for name in names]
-            whole = await whole_transaction(connection, *gets, ("LRANGE", ledger, 0, -1))
+            whole = await whole_transaction(connection, *gets, ("LRANGE", list_key, 0, -1))
             (*found, numbers), role = whole
             seen: dict[str, Any] = {str(k): _balance(reply) for k, reply in enumerate(found)}
             seen[TRANSFERS] = self.options.values.numbers("LRANGE", numbers)
@@ -62,20 +62,20 @@ class RedisBank(Bank):
         number, amount = self.options.values.stored(asked[NUMBER]), asked["amount"]
         if op.f == "transfer-script":
             reply = await connection.call(
-                "EVAL", _TRANSFER, 3, *pair, ledger, BALANCE, amount, number
+                "EVAL", _TRANSFER, 3, *pair, list_key, BALANCE, amount, number
             )
             moved, *after = (replies.integer("EVAL", each, least=0)
                              for each in replies.array("EVAL", reply, length=3))  # fmt: skip
             return op.completed("ok", value=[bank, {**asked, "amount": moved, "balances": after}])
         try:
-            return await _transfer(connection, op, pair, ledger, number)
+            return await _transfer(connection, op, pair, list_key, number)
         except rx.ResponseError:
             await connection.close()  # it may still watch keys, which would end a later transaction
             raise
 
 
 async def _transfer(
-    connection: RedisConnection, op: Op, pair: tuple[str, str], ledger: str, number: int | bytes
+    connection: RedisConnection, op: Op, pair: tuple[str, str], list_key: str, number: int | bytes
 ) -> Op:
     """Transfer between two accounts, unless one of them changes meanwhile. `number`: the element
     for the list of transfers."""
@@ -91,7 +91,7 @@ async def _transfer(
     after = [before[0] - amount, before[1] + amount]
     result, _ = await transaction(
         connection, *(("SET", name, value) for name, value in zip(pair, after, strict=True)),
-        ("RPUSH", ledger, number),
+        ("RPUSH", list_key, number),
     )  # fmt: skip
     if result is None:
         return op.completed("fail", error="WATCH abort")
