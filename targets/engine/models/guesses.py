@@ -15,11 +15,13 @@ from typing import Any, Final
 from harness.redis.resp import Error
 from targets.engine.execution import Call
 from targets.engine.models.choices import destinations, rejects_arguments
+from targets.engine.models.options import as_on_listpack
 from targets.engine.models.protocol import Keyspace, Sent
 from targets.engine.parsing import INT64
 from targets.engine.protocol import Context
-from targets.engine.values import FIRST_ID, Stream
+from targets.engine.values import FIRST_ID, SortedSet, Stream
 
+_RULED_OUT: Final = "(ruled out)"
 # The commands for which the engine makes a valid choice, with the number of variants to try.
 _VARIANTS: Final = {
     "SPOP": 8,  # random seeds
@@ -28,7 +30,10 @@ _VARIANTS: Final = {
     **dict.fromkeys(("XACKDEL", "XDEL", "XDELEX", "XSETID", "XTRIM"), 1),
     **dict.fromkeys(("GEORADIUS", "GEORADIUSBYMEMBER", "GEOSEARCHSTORE"), 1),
     **dict.fromkeys(("SORT", "ZRANGESTORE", "ZREMRANGEBYLEX"), 1),
+    "XIDMPRECORD": 1,  # no record is a duplicate
+    _RULED_OUT: 1,
 }
+_MAX_LISTPACK: Final = 128  # members, by default
 
 
 class Guesses:
@@ -54,6 +59,11 @@ class Guesses:
         self.keys.add(key)
         return self._variants[key]
 
+    def rules_out(self, keys: Iterable[bytes]) -> bool:
+        """Return whether to reject an execution that is possible but explains nothing, so that the
+        replay looks for a better one. `keys`: those of the operation."""
+        return None not in [self.variant(_RULED_OUT, key) for key in [*keys] or [b""]]
+
     def execute(self, keyspace: Keyspace, sent: Sent) -> list[Any]:
         """Execute a write with some choice, and return a list with its reply. The list is empty
         if no choice is known that fits; the caller must then forget the destinations."""
@@ -73,6 +83,9 @@ class Guesses:
         time_ms = 0 if streams else sent.called  # as in the rules for streams
         call = Call(state, keyspace.commands, Context(time_ms, random.Random(variant)))
         sharded, state.sharded = state.sharded, False  # SORT has patterns only outside clusters
+        value = state.values.get(written[0])
+        if name == "ZREMRANGEBYLEX" and type(value) is SortedSet and len(value) <= _MAX_LISTPACK:
+            sent = sent._replace(command=as_on_listpack(sent.command, value))
         reply = call.run(sent.command)
         state.sharded = sharded
         _set_delivery_times(streams, 0)

@@ -133,6 +133,8 @@ class Keyspace:
         if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
             self.apply(encoded(words), (called, returned))
             return True
+        if f == OTHER and returned is None and self.rules_out(map(bytes_of, seen or ())):
+            return False
         if f == OTHER:
             self.forget(map(bytes_of, seen or ()), str(words[0]).upper())
             self.has_unnamed_keys = True
@@ -158,6 +160,15 @@ class Keyspace:
             self.run(command, reply, known, times)
             for command, reply in zip(words[2], replies, strict=True)
         )
+
+    def rules_out(self, keys: Iterable[bytes]) -> bool:
+        """See `Guesses.rules_out`."""
+        return self.guesses is not None and self.guesses.rules_out(keys)
+
+    def counts_records(self) -> bool:
+        """Return whether the idempotency records of streams are counted, which is a guess that
+        holds for all keys or none: a stream takes its count along when it is copied."""
+        return self.guesses is not None and self.guesses.variant("XIDMPRECORD", b"") is not None
 
     def near(self, keys: Keys | None, called: int, returned: int | None) -> list[bytes]:
         """Return the keys, of some or of all, that may or may not have expired when a command was

@@ -58,6 +58,7 @@ _BY_VALUE: Final = """
 _DETERMINED: Final = _ON_ANY_TYPE | _EXPIRING | {*_UNORDERED, *_BY_VALUE.split()}
 # Any `pcall` but one around a function of cjson, cmsgpack or struct, which calls no command.
 _CATCHING: Final = re.compile(rb"pcall(?!\s*\(\s*(?:cjson|cmsgpack|struct)\.)")
+OFF_TRACE: Final = "a difference from the trace"  # a reason to stop
 _STOPPED: Final = Error("ERR the model has stopped interpreting the script")
 _UNKNOWN_SITE: Final = Site((None,), spreads=True, discarded=False, returned=False)
 
@@ -192,7 +193,7 @@ class Interpretation(Call):
                 # MONITOR omits some commands without keys. It also omits a command that the server
                 # refused, as for an ACL, and after `pcall` the script continues.
                 self.diverged = bool(keys) and not self._may_catch_refusals()
-                self._stop("a difference from the trace")
+                self._stop(OFF_TRACE)
                 return _STOPPED
             command = self._trace[len(self.executed)]
         self.executed.append(command)

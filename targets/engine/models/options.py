@@ -6,6 +6,7 @@ the keys that the command may write become unknown.
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
@@ -15,19 +16,22 @@ from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.choices import is_determined
+from targets.engine.models.digests import MAX_LENGTH, digest
 from targets.engine.models.protocol import Keyspace, Sent
 from targets.engine.models.replies import in_any_order, is_error
 from targets.engine.protocol import Context
 from targets.engine.values import Set, SortedSet
 
 _BY_DIGEST: Final = (b"IFDEQ", b"IFDNE")
+_DIGEST: Final = re.compile(rb"[0-9a-f]{16}")
 # Geographic searches that can store their result, with the index of their first option.
 _STORING_SEARCHES: Final = {"GEOSEARCHSTORE": 3, "GEORADIUS": 6, "GEORADIUSBYMEMBER": 5}
 _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
 
 
 def _unless_by_digest(keyspace: Keyspace, sent: Sent) -> bool:
-    """Execute SET or DELEX. The model computes no digests, so the reply decides IFDEQ and IFDNE."""
+    """Execute SET or DELEX. The reply decides IFDEQ and IFDNE; if it does not show the outcome,
+    the digest of a short value does."""
     command, first = sent.command, 3 if sent.entry.name == "SET" else 2
     if len(command) < first + 2:
         return keyspace.check(sent)
@@ -42,11 +46,21 @@ def _unless_by_digest(keyspace: Keyspace, sent: Sent) -> bool:
         return not sent.known  # it returns an error
     elif sent.known and b"GET" not in options:
         applies = sent.seen in ("OK", 1)
+    elif len(value) <= MAX_LENGTH and _has_one_digest(command[at:], options):
+        applies = (int(command[at + 1], 16) == digest(value)) == (command[at].upper() == b"IFDEQ")
     else:
         return keyspace.skip(sent)
+    if not applies and sent.entry.name == "SET" and b"GET" in options:
+        return keyspace.check(sent._replace(command=(b"GET", command[1])))
     if not applies:
         return not sent.known or sent.seen in (None, 0)
     return keyspace.check(sent._replace(command=(*command[:at], *command[at + 2 :])))
+
+
+def _has_one_digest(rest: Command, options: Sequence[bytes]) -> bool:
+    """Return whether a command's only condition, with which `rest` begins, is well-formed."""
+    conditions = [word for word in options if word in (*_BY_DIGEST, b"NX", b"XX")]
+    return len(conditions) == 1 and len(rest) > 1 and _DIGEST.fullmatch(rest[1]) is not None
 
 
 def _sort(keyspace: Keyspace, sent: Sent) -> bool:
@@ -75,8 +89,7 @@ def _remove_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
     differ, the server removes one run of neighbours. The reply's length may tell which."""
     value, (low, high) = keyspace.state.values.get(sent.keys[0]), sent.command[2:]
     members = [member for _, member in value.order] if type(value) is SortedSet else []
-    are_bounds = all(word in (b"-", b"+") or word[:1] in (b"[", b"(") for word in (low, high))
-    if members == sorted(members) or not are_bounds or (low, high) == (b"-", b"+"):
+    if members == sorted(members) or not _are_bounds(low, high) or (low, high) == (b"-", b"+"):
         return keyspace.check(sent)
     if sent.known and sent.seen == 0:
         return True
@@ -89,16 +102,33 @@ def _remove_by_lex(keyspace: Keyspace, sent: Sent) -> bool:
 def _runs(members: Sequence[bytes], low: bytes, high: bytes) -> Iterator[list[bytes]]:
     """Yield the members from each place at which a search for a lower bound can end, up to the
     first member beyond the upper bound."""
-
-    def is_within(member: bytes, bound: bytes, *, upper: bool) -> bool:
-        if bound in (b"-", b"+"):
-            return (bound == b"+") == upper
-        return bound[:1] == b"[" if member == bound[1:] else (member < bound[1:]) == upper
-
-    after = [is_within(member, low, upper=False) for member in members]
+    after = [_is_within(member, low, upper=False) for member in members]
     for i in range(len(members)):
         if after[i] and not (i and after[i - 1]):
-            yield list(takewhile(lambda m: is_within(m, high, upper=True), members[i:]))
+            yield list(takewhile(lambda m: _is_within(m, high, upper=True), members[i:]))
+
+
+def _are_bounds(*words: bytes) -> bool:
+    return all(word in (b"-", b"+") or word[:1] in (b"[", b"(") for word in words)
+
+
+def _is_within(member: bytes, bound: bytes, *, upper: bool) -> bool:
+    if bound in (b"-", b"+"):
+        return (bound == b"+") == upper
+    return bound[:1] == b"[" if member == bound[1:] else (member < bound[1:]) == upper
+
+
+def as_on_listpack(command: Command, value: SortedSet) -> Command:
+    """Return a command that does what ZREMRANGEBYLEX does to a small sorted set, which a server
+    scans from its first member."""
+    members, (low, high) = [member for _, member in value.order], command[2:]
+    if not _are_bounds(low, high):
+        return command
+    may_match = _is_within(members[-1], low, upper=False) and _is_within(
+        members[0], high, upper=True
+    )
+    run = next(_runs(members, low, high), []) if may_match else []
+    return (b"ZREM", command[1], *run) if run else (*command[:2], b"+", b"-")
 
 
 def _search(keyspace: Keyspace, sent: Sent) -> bool:

@@ -8,7 +8,7 @@ rest can write becomes unknown.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from harness.history.script_events import (
@@ -23,7 +23,15 @@ from harness.history.script_events import (
 from harness.redis.resp import Command
 from targets.engine.lua.static_analysis import analysed
 from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, decoded
-from targets.engine.models.lua import Interpretation, Program, Table, Trace, keys_named, writable
+from targets.engine.models.lua import (
+    OFF_TRACE,
+    Interpretation,
+    Program,
+    Table,
+    Trace,
+    keys_named,
+    writable,
+)
 from targets.engine.models.replies import as_today, is_error
 from targets.engine.models.script_results import PartialScript
 from targets.engine.models.transfers import TRANSFERRING, Transfers
@@ -103,7 +111,7 @@ class ScriptedKeyspace(Keyspace):
     programs: Programs
     transfers: Transfers
     unbounded = False
-    _named: Collection[bytes] = ()  # the keys of the running script's operation
+    _named: Sequence[bytes] = ()  # the keys of the running script's operation
 
     def run(self, words: Any, seen: Any, known: bool, times: Times) -> bool:
         name = words[0].upper() if type(words[0]) is str else ""
@@ -120,6 +128,14 @@ class ScriptedKeyspace(Keyspace):
         if declared is None or self._was_refused(command, seen, trace, program):
             return True
         self._named = declared if trace is None else trace.keys
+        return self._script((words, seen, *times), known, program, trace)
+
+    def _script(
+        self, value: Any, known: bool, program: Program | None, trace: Trace | None
+    ) -> bool:
+        """Execute a script that the server has started; return whether the data explains it."""
+        words, seen, times = value[0], value[1], value[2:]
+        command = encoded(words)
         is_needed = self.partial_scripts is not None or self.guesses is not None
         before = {key: self.copy(key) for key in self._named} if is_needed else {}
         guessed = len(self.guessed)
@@ -136,19 +152,25 @@ class ScriptedKeyspace(Keyspace):
             return False
         script = None
         if is_partial and is_needed:
-            script = PartialScript(self, (words, seen, *times), program, trace, before, known=known)
+            script = PartialScript(self, value, program, trace, before, known=known)
             if self.partial_scripts is not None:
                 self.partial_scripts.append(script)
+        # An unanswered script may not have run, and a script that leaves its trace after `pcall`
+        # has more likely seen other data than a refusal.
+        is_unfollowed = is_partial and trace is None and times[1] is None
+        is_off_trace = done is not None and done.stopped == OFF_TRACE and not is_error(seen)
+        if (is_unfollowed or is_off_trace) and self.rules_out(self._named):
+            return False
         if trace is not None:
             self._apply_trace(trace, len(done.executed) if done else 0, times)
-        elif name.endswith("_RO"):
+        elif command[0].upper().endswith(b"_RO"):
             pass
         elif done is None:
             self._give_up(None, "a script whose text was not recorded")
         elif done.stopped is not None:
             if known and not is_error(seen):
-                done.finish_unconditional(declared)
-            self._give_up(done.writable(declared), done.stopped)
+                done.finish_unconditional(self._named)
+            self._give_up(done.writable(self._named), done.stopped)
         # A guess must also explain what the script did with the result.
         return script is None or len(self.guessed) == guessed or script.is_reproducible
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, RefusedInScript
@@ -55,6 +56,7 @@ _STREAM_FIELDS: Final = (
 )  # fmt: skip
 # The options of XCFGSET, as XINFO STREAM names them, with their largest values.
 _SETTINGS: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
+_RECORDS: Final = "iids-added"  # the field that counts idempotency records
 
 
 class _ContradictionError(Exception):
@@ -228,6 +230,8 @@ def _xadd(keyspace: Keyspace, sent: Sent) -> bool:
     right = keyspace.check(sent._replace(command=exact), time_ms=0)
     stream = _stream(keyspace, key)
     if stream.added > added:
+        if o.idempotent:
+            _count_record(keyspace, key)
         if is_unseen:
             stream.unseen.add(stream.last_id)
             if stream.last_id not in stream.entries:
@@ -597,8 +601,27 @@ def _xcfgset(keyspace: Keyspace, sent: Sent) -> bool:
 
 
 def _xidmprecord(keyspace: Keyspace, sent: Sent) -> bool:
-    """Accept XIDMPRECORD, which changes only the idempotency records. No command reads these."""
-    return not sent.known or type(keyspace.state.values.get(sent.keys[0])) is Stream
+    """Execute XIDMPRECORD, which changes only the idempotency records."""
+    stream = keyspace.state.values.get(sent.keys[0])
+    if type(stream) is not Stream:
+        return not sent.known
+    with suppress(Error):  # a malformed id
+        if sent.known or stream.unseen or stream_id(sent.command[4]) in stream.entries:
+            _count_record(keyspace, sent.keys[0])
+    return True
+
+
+def _count_record(keyspace: Keyspace, key: bytes) -> None:
+    """Note that a stream may have got an idempotency record. No command reads the records, but
+    XINFO STREAM counts them. The model's count is an upper bound, so it serves only as a guess."""
+    stream = _stream(keyspace, key)
+    settings = dict(stream.settings)
+    count = settings.pop(_RECORDS, 0)
+    if keyspace.counts_records():
+        settings[_RECORDS] = count + 1
+    if settings != dict(stream.settings):
+        stream.settings = tuple(sorted(settings.items()))
+        keyspace.written.add(key)
 
 
 def _position_group(keyspace: Keyspace, sent: Sent) -> bool:

@@ -17,7 +17,9 @@ _TTL_WRITES: Final = frozenset(
     {b"EXPIRE", b"EXPIREAT", b"GETEX", b"PERSIST", b"PEXPIRE", b"PEXPIREAT"}
 )
 _TTL_OPTIONS: Final = frozenset({b"EX", b"EXAT", b"PSETEX", b"PX", b"PXAT", b"SETEX"})
-_GROUP_WRITES: Final = frozenset(b"XACK XAUTOCLAIM XCLAIM XGROUP XNACK XREADGROUP XSETID".split())
+_GROUP_WRITES: Final = frozenset(
+    b"XACK XAUTOCLAIM XCLAIM XGROUP XIDMPRECORD XNACK XREADGROUP XSETID".split()
+)
 # State that a read of the value does not show: the commands that write it, the commands that read
 # it, and the reason to report.
 _METADATA: Final = (
@@ -35,8 +37,11 @@ def may_be_invisible(command: Sequence[bytes]) -> bool:
     return names[0] == b"XIDMPRECORD" or names == [b"XGROUP", b"DELCONSUMER"]
 
 
-def invisible_writes(history: KeyHistory) -> Iterator[tuple[Done, str]]:
+def invisible_writes(
+    history: KeyHistory, counts_records: Callable[[], bool] = lambda: False
+) -> Iterator[tuple[Done, str]]:
     """Yield the writes that even a complete final read does not check, each with the reason.
+    `counts_records` returns whether the model checks the number of idempotency records.
 
     The model accepts consumers that it does not expect, because a blocked XREADGROUP creates one
     even if it then fails. So XGROUP DELCONSUMER is checked only if the group or consumer is gone.
@@ -45,7 +50,7 @@ def invisible_writes(history: KeyHistory) -> Iterator[tuple[Done, str]]:
     for op, commands in reversed(history):
         for command in commands:
             name = command[0].upper()
-            if name == b"XIDMPRECORD":
+            if name == b"XIDMPRECORD" and not counts_records():
                 yield op, UNREAD_RECORDS
             elif name in (b"XINFO", b"XGROUP") and len(command) > 3:
                 action = command[1].upper()

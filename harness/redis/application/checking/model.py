@@ -64,6 +64,10 @@ class Keyspace(Protocol):
         written are of no use any more."""
         ...
 
+    def counts_records(self) -> bool:
+        """Return whether XINFO STREAM is checked against the number of idempotency records."""
+        ...
+
     def near(self, keys: Iterable[bytes], called: int, returned: int | None) -> Sequence[bytes]:
         """Return the keys that may or may not have expired between two times."""
         ...
@@ -155,6 +159,7 @@ class ServerModel(Model, Protocol):
     """A model of a server that judges any commands. `slack_ms`: by how much clocks may err.
     `clustered`: each node has only some of the keys; `shared`: others may have keys there, too."""
 
+    is_engine: bool  # the server is built on the model's engine
     slack_ms: int
     clustered: bool
     shared: bool

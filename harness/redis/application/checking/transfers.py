@@ -34,6 +34,9 @@ def carries_data(op: Done) -> bool:
 def follow_transfers(databases: Databases, model: ServerModel) -> None:
     """Replace the operations of unknown effect that transfers have left in some databases."""
     transfers = model.new_transfers()
+    for name in [name for name in databases if name.isdigit() and name != "0"]:
+        if model.is_engine and all(op.f == "other" for op in databases[name]):
+            del databases[name]  # the server has only one database, so it refused these transfers
     linked = _link_commands(databases, model, transfers)
     if model.shared:  # there are keys whose values the history lacks
         return

@@ -114,6 +114,10 @@ class TrackingReplay(Replay):
         runs, times = self._keyspace.script_runs, tuple(op.value[2:])
         return [(words, runs.get((words, times))) for words in commands_in(op.value[0])]
 
+    def counts_records(self) -> bool:
+        """See `Keyspace.counts_records`."""
+        return self._keyspace.counts_records()
+
     def exists(self, key: bytes) -> bool:
         """Return whether a key exists at the end, or may exist."""
         return bool(self._keyspace.lifetime(key))
@@ -215,7 +219,7 @@ class WriteCoverage:
                 reasons.update(unread_metadata(self._model, key, executed, visible_at.get))
             read_at = listed_at if is_listed else -1
             reasons.update(self._unchecked_on(key, history, unknown_at, read_at))
-            reasons.update(invisible_writes(executed))
+            reasons.update(invisible_writes(executed, replay.counts_records))
             unchecked = [(op, reason) for op, reason in reasons.items() if op in writes]
             for op, reason in unchecked:
                 self._note(op, writes[op], reason, [key])

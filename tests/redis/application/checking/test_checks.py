@@ -41,8 +41,8 @@ def sent(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
     return Recorded(history)
 
 
-def application() -> Application:
-    return Application(WorkloadOptions(nodes=("n1",), concurrency=1, server="redis 7.0.15"))
+def application(server: str = "redis 7.0.15") -> Application:
+    return Application(WorkloadOptions(nodes=("n1",), concurrency=1, server=server))
 
 
 INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]

@@ -8,6 +8,8 @@ import pytest
 
 from harness.checkers.verdict import UNKNOWN
 from harness.redis.application.checking import guessing
+from harness.redis.application.recording import frames
+from harness.redis.resp import encode
 from tests.redis.application.checking.test_unnoticed_losses import GROUP, run, script, verdict
 from tests.support.exploration import seeds
 
@@ -69,3 +71,40 @@ def test_a_loss_that_changes_the_size_of_a_set_is_never_valid(tmp_path, seed):
     at_risk = [rng.choice([("SADD", "k", 7), ("SREM", "k", 1), script("$('SPOP', 'k')")])]
     assert verdict(run(tmp_path / "kept", setup, at_risk, later, lost=False)) is not False
     assert verdict(run(tmp_path / "lost", setup, at_risk, later, lost=True)) is not True
+
+
+def unanswered(server):
+    """Send a script that the model cannot follow and that never runs, then an INCR that does."""
+    server.tape.open(3)
+    call = script("$('SET', 'k', $('TIME')[1])")
+    server.tape.ask([str(word).encode() for word in call], 3)
+    server.tape.add(frames.CLOSED, 3, frames.BY_SERVER)
+    server.unanswered(("INCR", "k"), durable=True)
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_an_unanswered_script_is_left_out_if_other_commands_explain_the_replies(tmp_path, lost):
+    found = run(tmp_path, [("SET", "k", 1)], [("INCRBY", "k", 10)], [unanswered], lost=lost)
+    assert verdict(found) == (UNKNOWN if lost else True)
+
+
+def reply_to(line, reply):
+    return lambda server: server.tape.say(line, reply)
+
+
+@pytest.mark.parametrize(("counted", "expected"), [(2, True), (1, UNKNOWN), (0, UNKNOWN)])
+def test_idempotency_records_are_checked_by_their_number(tmp_path, counted, expected):
+    records = [reply_to(f"XIDMPRECORD k producer {name} 1-1", b"+OK\r\n") for name in "ab"]
+    info = reply_to("XINFO STREAM k", encode([b"length", 1, b"iids-added", counted], 2))
+    found = run(tmp_path, GROUP, records, [info], lost=False, version="redis 8.8.0")
+    assert verdict(found) == expected
+
+
+@pytest.mark.parametrize(("version", "expected"), [("memorydb", True), ("redis 7.0.15", UNKNOWN)])
+def test_a_copy_to_another_database_needs_a_read_unless_the_server_has_only_one(
+    tmp_path, version, expected
+):
+    copy = script("redis.pcall('COPY', 'k', 'j', 'DB', 1)")
+    setup = [("SET", "k", 1), ("SET", "j", 1)]
+    found = run(tmp_path, setup, [copy], [("SET", "j", 2)], lost=False, version=version)
+    assert verdict(found) == expected

@@ -16,6 +16,7 @@ from harness.redis.application.checking import hidden_losses
 from harness.redis.application.checking.write_coverage import UNCHECKED_READ
 from harness.redis.application.recording import frames
 from targets.engine.frozen import copied
+from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import application
 from tests.redis.application.recording.conversation import MS
 from tests.redis.application.recording.test_judged import checked
@@ -28,8 +29,11 @@ READS = {
 }  # fmt: skip
 
 
-def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False):
-    """Check commands around a failover from n1 to n2, which may lose the commands `at_risk`."""
+def run(
+    folder, setup, at_risk, later, *, lost, observed=True, only_values=False, version="redis 7.0.15"
+):
+    """Check commands around a failover from n1 to n2, which may lose the commands `at_risk`.
+    A function in place of a command is called with the server."""
     folder.mkdir(exist_ok=True)
     server = Server(folder, observed=observed)
     for command in [*[("INCR", "filler")] * 12, *setup]:
@@ -37,8 +41,8 @@ def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False
     server.tape.time += 5000 * MS
     values = {key: copied(value) for key, value in server.state.values.items()}
     expires = dict(server.state.expires)
-    for command in at_risk:
-        server(*command)
+    for step in at_risk:
+        step(server) if callable(step) else server(*step)
     keys = {b"k", b"j", *server.state}
     if lost:
         server.state.clear()
@@ -46,8 +50,8 @@ def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False
             server.state.put(key, value)
         server.state.expires.update(expires)
     failover = server.tape.time = server.tape.time + 10 * MS
-    for command in later:
-        server(*command)
+    for step in later:
+        step(server) if callable(step) else server(*step)
     for key in sorted({*keys, *values, *server.state}):
         if (kind := server("TYPE", key)) in READS:
             server(READS[kind][0], key, *READS[kind][1:])
@@ -57,7 +61,8 @@ def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False
                 server("XINFO", "GROUPS", key)
                 server("XINFO", "CONSUMERS", key, "g")
     server.tape.add(frames.CLOSED, 1, frames.BY_APPLICATION)
-    recording, history = server.tape.recording(monitor=server.monitor), History()
+    recording = server.tape.recording(RecordedCommands.of(version), monitor=server.monitor)
+    history = History()
     primaries = Primaries(changes=[(0, "s1", "n1"), (failover, "s1", "n2")])
     operations = [
         replace(op, node="n2") if op.time > failover and op.node else op
@@ -69,7 +74,10 @@ def run(folder, setup, at_risk, later, *, lost, observed=True, only_values=False
         op.index = len(history)
         history.append(op)
     recorded = Recorded(history)
-    return {name: each.check(recorded) for name, each in application().claims_of_database().items()}
+    return {
+        name: each.check(recorded)
+        for name, each in application(version).claims_of_database().items()
+    }
 
 
 def verdict(found):

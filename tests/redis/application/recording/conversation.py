@@ -49,10 +49,9 @@ class Tape:
     def close(self, connection=1, by=frames.BY_APPLICATION):
         self.add(frames.CLOSED, connection, by)
 
-    def recording(self, **given):
-        return operations(
-            self.path, since=lambda time: time, ahead_ms=0, server=RecordedCommands(), **given
-        )
+    def recording(self, server=None, **given):
+        server = server or RecordedCommands()
+        return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **given)
 
     def pairs(self):
         """Return (type, f, group, words, reply) of each operation, in the order of invocations."""

@@ -1,0 +1,42 @@
+"""The model decides IFDEQ and IFDNE by the digest of a value."""
+
+from __future__ import annotations
+
+import pytest
+
+from targets.engine.models.digests import MAX_LENGTH, digest
+from targets.engine.models.recorded import RecordedCommands
+from targets.engine.version import Version
+
+# What DIGEST returns on Redis 8.8.0 for the bytes 0, 1, 2, …, by their number.
+DIGESTS = {
+    0: "2d06800538d394c2", 2: "d6645fc3051a9457", 7: "0cd2084a62406b69", 12: "5ace6a511c10894b",
+    17: "9ef341a99de37328", 100: "004e4f921a64bd1c", 150: "6ce36f04dce72352",
+    240: "375a384d957fe865",
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("size", DIGESTS)
+def test_digests_are_those_of_redis(size):
+    assert digest(bytes(range(size))) == int(DIGESTS[size], 16)
+
+
+@pytest.mark.parametrize(
+    ("old", "condition", "after"),
+    [
+        ("", ("IFDEQ", DIGESTS[0]), {"new"}),
+        ("", ("IFDNE", DIGESTS[0]), {""}),
+        ("", ("IFDEQ", DIGESTS[2]), {""}),
+        ("", ("IFDNE", DIGESTS[2]), {"new"}),
+        ("", ("IFDEQ", "short"), {"", "new"}),
+        ("x" * (MAX_LENGTH + 1), ("IFDEQ", DIGESTS[0]), {"", "new"}),
+    ],
+)
+def test_a_condition_without_a_reply_has_one_outcome_if_the_digest_is_known(old, condition, after):
+    def fits(value):
+        keyspace = RecordedCommands(Version("redis", (8, 8))).keyspace()
+        for words in [("SET", "k", old), ("SET", "k", "new", *condition)]:
+            keyspace.execute("write", (words, None, 0, 1), False)
+        return keyspace.execute("read", (("GET", "k"), value, 2, 3), True)
+
+    assert set(filter(fits, ["", "new"])) == after
