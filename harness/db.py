@@ -31,6 +31,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Digests, LogEntry, NodeRole, What
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
+from harness.inputs.code import place, said
 from harness.inputs.credentials import Credentials
 from harness.topology import Shard, Topology
 
@@ -38,7 +39,6 @@ START_TIMEOUT_S: Final = 20.0
 QUERY_TIMEOUT_S: Final = 2.0  # for one call of `ready` or `leaders`
 POLL_S: Final = 0.05
 LEADERS_MAX_AGE_NS: Final = 250_000_000
-_NO_REPLY: Final = (OSError, EOFError, TimeoutError, EnvironmentFailed)
 
 # What a fault disturbs, and a database or a workload depends on. `clock-rate`: the rate of
 # monotonic clocks, which leases depend on; `wall-clock`: the time of day, which expiry depends on.
@@ -178,14 +178,15 @@ class Database:
     protocol: str = ""
     features: Features = Features()
 
+    _leaders: Sequence[str] = ()
+    _polled_at: int | None = None  # None before the start and after the end
+    _polling: asyncio.Task[str] | None = None
+
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         """Start nothing yet. Raises `UsageError` for unsupported options."""
         self.env = env
         self.options = options
         prepare_ports(env, self.ports, announce=self.announce)
-        self._leaders: Sequence[str] = ()
-        self._polled_at: int | None = None  # None before the start and after the end
-        self._polling: asyncio.Task[None] | None = None
 
     # --- what a subclass usually defines
 
@@ -198,14 +199,14 @@ class Database:
 
     async def ready(self, node: str) -> bool:
         """Return whether a node can serve clients; by default, whether it accepts a connection.
-        A network error or a timeout counts as False."""
+        An exception or a timeout counts as False."""
         _, writer = await asyncio.open_connection(*self.env.control_address(node))
         writer.close()
         return True
 
     async def leaders(self) -> Sequence[str]:
         """Return the nodes that claim to be the leader, the most recently elected first. By default
-        the database is leaderless, and clients use all nodes."""
+        the database is leaderless, and clients use all nodes. An exception counts as no leader."""
         return ()
 
     # --- life cycle
@@ -250,12 +251,12 @@ class Database:
                 async with asyncio.timeout(QUERY_TIMEOUT_S):
                     if not await self.ready(node):
                         return f"{node} is not ready"
-            except _NO_REPLY as e:
-                return f"{node} is not ready ({str(e) or 'no reply'})"
+            except Exception as e:  # each driver has its own types for network errors
+                return f"{node} is not ready{_cause(e)}"
         if self.leaderless:
             return None
-        await self._poll_leaders()
-        return None if self.topology().primaries else "no node is the leader"
+        cause = await self._poll_leaders()
+        return None if self.topology().primaries else f"no node is the leader{cause}"
 
     async def close(self) -> None:
         """Close what the database object has opened. The environment stops the processes."""
@@ -282,25 +283,23 @@ class Database:
             self.env.now() - self._polled_at >= LEADERS_MAX_AGE_NS
         )
         if stale and (self._polling is None or self._polling.done()):
-            if self._polling is not None:
-                self._polling.result()  # raises if `leaders` has a bug
             self._polling = asyncio.create_task(self._poll_leaders())
         primary, rival, *_ = *self._leaders, None, None
         return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=rival),))
 
-    async def _poll_leaders(self) -> None:
+    async def _poll_leaders(self) -> str:
+        """Update the known leaders; return the cause if that failed."""
         self._polled_at = self.env.now()
+        leaders: Sequence[str] = ()
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
-                leaders = await self.leaders()
-        except _NO_REPLY:
-            leaders = ()
-        if not isinstance(leaders, list | tuple) or any(n not in self.env.nodes for n in leaders):
-            raise UsageError(
-                f"target {self.name}: leaders() must return a list of node names, such as "
-                f"{[self.env.nodes[0]]}, not {leaders!r:.60}"
-            )
+                leaders, cause = list(await self.leaders()), ""
+        except Exception as e:
+            cause = _cause(e)
+        if any(node not in self.env.nodes for node in leaders):
+            leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
         self._leaders = leaders
+        return cause
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         """Return the directed links that carry traffic, and that a partition should therefore
@@ -342,6 +341,13 @@ class Database:
         """Return the source of a node's monotonic clock, or "" if the node does not report it.
         Clock faults affect only `POSIX` sources. Raises `EnvironmentFailed`."""
         return ""
+
+
+def _cause(error: Exception) -> str:
+    """Describe an error of `ready` or `leaders`, with its line if it may be a bug there."""
+    if isinstance(error, OSError):
+        return f" ({str(error) or 'no reply'})"
+    return f" ({place(error) or said(error)})"
 
 
 # --- probes

@@ -16,7 +16,7 @@ import pytest
 import harness
 from harness.db import ChangesMembers, Failover, MovesSlots, features_of
 from harness.environments.simulated import SimulatedEnvironment
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import EnvironmentFailed
 from harness.history.record import PlannedFault
 from harness.host import Host
 from harness.registry import load
@@ -173,6 +173,7 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
         ([], None, None),
         (None, None, None),
         (ConnectionRefusedError(), None, None),
+        (RuntimeError("an error type of the driver"), None, None),
     ],
 )
 def test_the_topology_follows_the_leaders(
@@ -192,20 +193,18 @@ def test_the_topology_follows_the_leaders(
 
 
 @pytest.mark.parametrize(
-    ("elected", "error", "message"),
+    ("elected", "message"),
     [
-        ([], EnvironmentFailed, "no node is the leader after 20 s"),
-        (["127.0.0.1:7000"], UsageError, r"leaders\(\) must return a list of node names"),
-        ("n1", UsageError, r"leaders\(\) must return a list of node names"),
-        (KeyError("term"), KeyError, "term"),
+        ([], "no node is the leader after 20 s"),
+        (["127.0.0.1:7000"], r"leaders\(\) must return node names"),
+        ("n1", r"leaders\(\) must return node names"),
+        (KeyError("term"), "KeyError.*term"),
     ],
 )
-def test_starting_fails_without_a_leader(
-    elected: Any, error: type[Exception], message: str, tmp_path: Path
-) -> None:
+def test_starting_fails_without_a_leader(elected: Any, message: str, tmp_path: Path) -> None:
     async def steps(database: Electing) -> None:
         database.elected = elected
-        with pytest.raises(error, match=message):
+        with pytest.raises(EnvironmentFailed, match=message):
             await database.start()
 
     simulate(Electing, tmp_path, steps)

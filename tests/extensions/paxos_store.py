@@ -36,13 +36,13 @@ def execute(request: Message, state: Any) -> tuple[Any, Message]:
         case {"f": "cas", "value": [expected, new]} if state == expected:
             return new, {"value": [expected, new]}
         case {"f": "txn" | "read", "value": [*steps]}:  # the key holds several lists
-            lists, done = dict(state or {}), []
+            group, done = dict(state or {}), []
             for f, name, value in steps:
-                items = lists.get(str(name), [])
+                items = group.get(str(name), [])
                 if f == "append":
-                    lists[str(name)] = [*items, value]
+                    group[str(name)] = [*items, value]
                 done.append([f, name, items if f == "r" else value])
-            return lists, {"value": done}
+            return group, {"value": done}
     return state, {"error": "rejected"}
 
 

@@ -170,6 +170,7 @@ class FakeEnv:
 
 class Plain:
     name = "plain"
+    leaderless = False
     features = Features()
 
     def __init__(self, nodes: int = 3) -> None:
