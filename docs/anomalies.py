@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import harness
@@ -16,9 +15,9 @@ from harness.checkers.isolation import graph
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.history import History, Op
-from harness.report import bars, cycle, picture
+from harness.report.drawings import bars, cycle, picture
+from harness.report.template import TEMPLATES, VIEWER
 
-REPORT = Path(picture.__file__).parent
 # The rules for pictures, and the colours.
 USED = re.compile(r"^(?::root|\.picture) [^{>]*\{[^}]+\}", re.MULTILINE)
 
@@ -91,7 +90,7 @@ class Example(NamedTuple):
 
 def _stacked(drawings: Sequence[picture.Drawing]) -> str:
     """Return a file with drawings, each below the one before."""
-    css = "".join((REPORT / name).read_text() for name in ("page.css", "viewer/witness.css"))
+    css = "".join(file.read_text() for file in (TEMPLATES / "page.css", VIEWER / "witness.css"))
     wide, high, parts = max(each.needed for each in drawings), 0, []
     for each in drawings:
         parts.append(f'<svg y="{high}" width="{wide}" height="{each.high}">{each.svg}</svg>')

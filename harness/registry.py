@@ -41,11 +41,11 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     caller knows beside them.
     """
     found = _registered(group)
-    name = name if name in found else _compat().current_name(group, name)
+    name = name if name in found else compat().current_name(group, name)
     kind = group.rpartition(".")[2].removesuffix("s")
     if name in found:
         try:
-            return _compat().adapt(kind, found[name].load())
+            return compat().adapt(kind, found[name].load())
         except ImportError as e:  # as where a package of the user's has the name of ours
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
     if ":" in name:
@@ -61,7 +61,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             raise UsageError(f"cannot load the {kind} {name!r}: {place(e) or said(e)}") from e
         if not isinstance(made, type):
             raise UsageError(f"cannot load the {kind} {name!r}: it is not a class")
-        made = _compat().adapt(kind, made)
+        made = compat().adapt(kind, made)
         lacking = [each for each in _REQUIRED[kind] if not hasattr(made, each)]
         if lacking:
             advice = "".join(f": {_ADVICE[each]}" for each in lacking if each in _ADVICE)
@@ -125,8 +125,8 @@ def _lacks_library(entry_point: EntryPoint) -> bool:
     return False
 
 
-def _compat() -> Any:
-    """Return the module that adapts the names and classes of earlier releases."""
+def compat() -> Any:
+    """Return the module that adapts names, classes and documents to earlier releases."""
     return _registered("harness.compat")["plugins"].load()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from typing import Any
 
 from harness.compat.old_names import ADAPTERS, ENTRY_POINTS, MODULES, NAMES
 from harness.printing import echo
@@ -39,3 +40,10 @@ def adapt(kind: str, plugin: type) -> type:
 
         return adapted(plugin)
     return plugin
+
+
+def extend_document(shown: Any, results: Any, recorded: Any) -> Any:
+    """Return the document of a report with the fields that earlier releases had."""
+    from harness.compat.report import extended  # only reports need it
+
+    return extended(shown, results, recorded)

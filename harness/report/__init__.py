@@ -1,5 +1,5 @@
-"""report.html: one self-contained file that explains a run.
+"""report.html, one self-contained file that explains a run, and the other formats of results.
 
-`data` computes the document, `page` renders it, `charts` draws the whole run as one still picture,
-`picture` the witness.
+`data` computes a JSON document from the files of a run, and `page` renders it with `templates/` and
+the SVG of `drawings/`. The script in `viewer/` makes the page interactive.
 """

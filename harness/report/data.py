@@ -25,10 +25,10 @@ from harness.history.recorded import Recorded
 from harness.judging.extent import extent
 from harness.judging.headline import with_headlines
 from harness.judging.moment import moment
-from harness.report import earlier, happened
+from harness.registry import compat
+from harness.report import happened
 from harness.report.advice import Advice, advice
 from harness.report.axis import Axis, axis
-from harness.report.earlier import Mark, Span, ViolationRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
 from harness.report.explained import Alike, explained
 from harness.report.happened import EventRow, FaultRow
@@ -59,9 +59,7 @@ class Document(msgspec.Struct, kw_only=True):
     processes. `operations`: their number; `counts`: by kind and outcome. `series`: latency and rate
     over time, see `performance.series`. `explained`: the violations by kind, the worst first.
     `terms`: the lost writes of an application. `ladder`: the models of consistency that held at
-    each. `next`: what to do now. For programs that read the document of an earlier release:
-    `sentence` is the headline; `violations` and `witnesses` are those in the evidence, and
-    `more_violations` is how many are not told; `marks` and `roles` are of faults and nodes.
+    each. `next`: what to do now.
     """
 
     record: RunRecord
@@ -88,12 +86,10 @@ class Document(msgspec.Struct, kw_only=True):
     terms: list[Term]
     ladder: list[Place]
     next: list[Advice]
-    sentence: str
-    violations: list[ViolationRow]
-    more_violations: int
-    witnesses: list[dict[str, Any]]
-    marks: list[Mark]
-    roles: list[Span]
+
+    def embedded(self) -> Document:
+        """Return the copy for the page, without the parts that the viewer does not use."""
+        return msgspec.structs.replace(self, series={})
 
 
 def document(
@@ -112,7 +108,7 @@ def document(
     lanes = axis(recorded, nodes, results)
     when = moment(results, recorded)
     told = explained(results, recorded, None if when is None else when.gone)
-    return Document(
+    shown = Document(
         record=record,
         verdict=WORDS[results.valid],
         headline=results.headline or results.why,
@@ -148,17 +144,9 @@ def document(
             for place in claim.evidence.get("ladder", ())
         ],
         next=advice(record, results),
-        sentence=results.headline or results.why,
-        violations=earlier.violations(results, recorded),
-        more_violations=sum(
-            sum(claim.evidence["violations"].values()) - len(claim.evidence["findings"])
-            for claim in results.claims.values()
-            if "findings" in claim.evidence
-        ),
-        witnesses=earlier.contradictions(results, recorded),
-        marks=earlier.marks(recorded),
-        roles=earlier.roles(recorded, lanes, nodes),
     )
+    extended: Document = compat().extend_document(shown, results, recorded)
+    return extended
 
 
 def _claim_row(name: str, claim: Verdict) -> ClaimRow:

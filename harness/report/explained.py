@@ -23,10 +23,9 @@ from harness.history.recorded import Recorded
 from harness.judging.moment import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
-from harness.report import cycle, picture
-from harness.report.bars import Operation, operation
-from harness.report.marks import Happened, Mark
-from harness.report.values import Values
+from harness.report.drawings import cycle, picture
+from harness.report.drawings.bars import Operation, Values, operation
+from harness.report.drawings.marks import Happened, Mark
 
 # A step does not mention success. Earlier releases stored it as "answered".
 SUCCESS: Final = re.compile(rf"^(?:{OUTCOMES['ok']}|answered)(?:; )?")

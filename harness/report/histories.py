@@ -14,10 +14,10 @@ from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, holds, witness_size
 from harness.history.moments import are_real
 from harness.history.recorded import Recorded
-from harness.report import charts
+from harness.report.drawings import charts
 from harness.report.evidence import evidence_rows, evidence_tables
 from harness.report.explained import explanations
-from harness.report.template import rendered
+from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
 from harness.verdicts import WORDS
 
@@ -38,7 +38,7 @@ class Shown(NamedTuple):
 def write_histories(path: Path, model: str, histories: Sequence[Shown]) -> None:
     """Write the page. `model`: the name of what they were checked against. Raises `HistoryError`
     when it can't be written."""
-    template = Path(__file__).with_name("histories.html.j2")
+    template = TEMPLATES / "histories.html.j2"
     folder = _folder([shown.name for shown in histories])
     parts = sorted((_part(shown, folder) for shown in histories), key=itemgetter("rank"))
     words = [word for word in WORST_FIRST if any(part["word"] == word for part in parts)]

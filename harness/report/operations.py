@@ -24,7 +24,7 @@ from typing import Any
 import msgspec
 
 from harness.history.operations import Op, Pair
-from harness.report.bars import label
+from harness.report.drawings.bars import label
 
 LONGEST = 2000  # bytes of a value; of longer ones the page has the beginning
 ALL = 1 << 28  # bytes of all values, if none were longer than their share

@@ -9,7 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
-from harness.report.template import rendered
+from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
 from harness.results.listing import Entry
 
@@ -184,7 +184,7 @@ def table(found: Sequence[Entry]) -> list[str]:
 def write_overview(path: Path, found: Sequence[Entry], *, title: str) -> None:
     """Write a page of runs, next to their folders. Raises `HistoryError`."""
     page = rendered(
-        Path(__file__).with_name("overview.html.j2"),
+        TEMPLATES / "overview.html.j2",
         title=title, worst=_worst(found), tests=tests(found), groups=grouped(found), text=_text,
         shown=grid(found), counted=counted(found), figures=FIGURES, address=_address,
     )  # fmt: skip

@@ -3,29 +3,22 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
 
-import msgspec
-
+from harness.checkers.consistency.checker import implied
+from harness.checkers.replication.sessions import RUNGS, Place
 from harness.history.files import uncollected
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.history.wording import named
-from harness.report import charts
 from harness.report.data import Document, document
-from harness.report.ladder import ladder
-from harness.report.template import rendered
+from harness.report.drawings import charts
+from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
 
-TEMPLATE = Path(__file__).with_name("report.html.j2")
-
-# Parts of a document that the viewer does not use: only the still picture has `series`.
-UNSEEN: Final[Mapping[str, Any]] = {
-    "series": {}, "violations": [], "witnesses": [], "marks": [], "roles": [],
-}  # fmt: skip
+TEMPLATE = TEMPLATES / "report.html.j2"
 
 
 def write_report(
@@ -50,7 +43,7 @@ def render(
     record = shown.record
     return rendered(
         template,
-        document=msgspec.structs.replace(shown, **UNSEEN),
+        document=shown.embedded(),
         connect=connect,
         shown=shown,
         spec=record.spec,
@@ -77,3 +70,20 @@ def _where(record: RunRecord) -> dict[str, str]:
         **record.versions,
     }
     return {name: text for name, text in rows.items() if text}
+
+
+def ladder(places: Sequence[Place]) -> list[tuple[str, list[str]]]:
+    """Return a row for each model that was judged somewhere, the strongest first: its name, and
+    `holds`, `violated`, `unknown` or nothing for each place."""
+    rows = [(model, [_word(model, place) for place in places]) for model in RUNGS]
+    return [(model, words) for model, words in rows if any(words)]
+
+
+def _word(model: str, place: Place) -> str:
+    if model in place.broke:
+        return "violated"
+    if model in place.unknown:
+        return "unknown"
+    # The strongest one implies all others.
+    held = model in place.held or RUNGS[0] in place.held
+    return "holds" if held or any(model in implied(each) for each in place.held) else ""

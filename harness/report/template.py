@@ -20,6 +20,7 @@ from markupsafe import Markup
 from harness.printing import as_shown
 from harness.violations.titles import title
 
+TEMPLATES: Final = Path(__file__).with_name("templates")
 VIEWER: Final = Path(__file__).with_name("viewer")
 SCRIPTS: Final = (
     "page", "address", "copy", "operations", "points", "words", "rows", "axis", "selection", "logs",
@@ -66,7 +67,7 @@ def policy(connect: str = "'none'") -> str:
 
 @functools.cache
 def _style() -> Markup:
-    files = [Path(__file__).with_name("page.css"), *sorted(VIEWER.glob("*.css"))]
+    files = [TEMPLATES / "page.css", *sorted(VIEWER.glob("*.css"))]
     return Markup("\n".join(file.read_text(encoding="utf-8") for file in files))
 
 
@@ -80,7 +81,7 @@ def _templates(folder: Path) -> jinja2.Environment:
     """Return the templates of a folder, which are compiled once."""
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
-        loader=jinja2.FileSystemLoader([folder, Path(__file__).parent]), finalize=_shown,
+        loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_shown,
     )  # fmt: skip
     environment.filters["check_title"] = title
     return environment

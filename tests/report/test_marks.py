@@ -7,8 +7,8 @@ from typing import Any
 from harness.history import NEMESIS, History, Op
 from harness.history.events import Primaries, operations
 from harness.history.recorded import Recorded
-from harness.report.bars import operation
-from harness.report.marks import Happened
+from harness.report.drawings.bars import operation
+from harness.report.drawings.marks import Happened
 
 MS = 1_000_000
 

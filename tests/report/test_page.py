@@ -19,8 +19,7 @@ from harness.history.recorded import Recorded
 from harness.models.register import Register
 from harness.report.advice import advice
 from harness.report.data import document
-from harness.report.ladder import ladder
-from harness.report.page import render
+from harness.report.page import ladder, render
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from tests.support import viewer_types

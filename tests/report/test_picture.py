@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.cli import run_command
-from harness.report.bars import lines_of
+from harness.report.drawings.bars import lines_of
 
 
 def checked(tmp_path: Path, model: str, events: list[dict[str, Any]], code: int = 1) -> str:

@@ -19,8 +19,8 @@ from harness.checkers.verdict import Verdict
 from harness.history import History, Op
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
-from harness.report.bars import lines_of
 from harness.report.data import document
+from harness.report.drawings.bars import lines_of
 from harness.report.logs import Logs, logs
 from harness.report.operations import LONGEST, Operations, operations
 from harness.report.page import render

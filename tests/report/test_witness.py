@@ -21,10 +21,10 @@ from harness.cli import run_command
 from harness.history import History, Op
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.report import picture
-from harness.report.bars import Operation
 from harness.report.data import document
-from harness.report.marks import Mark
+from harness.report.drawings import picture
+from harness.report.drawings.bars import Operation
+from harness.report.drawings.marks import Mark
 from harness.report.page import render
 from harness.report.template import rendered
 from tests.report.test_page import RECORD

@@ -16,7 +16,7 @@ from markupsafe import Markup
 
 from harness.redis.demo.outcome import Panel
 from harness.redis.demo.transcript import STALE, Command, Notice
-from harness.report import lettering
+from harness.report.drawings import lettering
 from harness.report.template import part
 
 TEMPLATE: Final = Path(__file__).with_name("drawing.svg.j2")

@@ -10,9 +10,7 @@ declare namespace data {
    * processes. `operations`: their number; `counts`: by kind and outcome. `series`: latency and rate
    * over time, see `performance.series`. `explained`: the violations by kind, the worst first.
    * `terms`: the lost writes of an application. `ladder`: the models of consistency that held at
-   * each. `next`: what to do now. For programs that read the document of an earlier release:
-   * `sentence` is the headline; `violations` and `witnesses` are those in the evidence, and
-   * `more_violations` is how many are not told; `marks` and `roles` are of faults and nodes.
+   * each. `next`: what to do now.
    */
   interface Document {
     record: RunRecord;
@@ -39,12 +37,6 @@ declare namespace data {
     terms: Array<Term>;
     ladder: Array<Place>;
     next: Array<Advice>;
-    sentence: string;
-    violations: Array<ViolationRow>;
-    more_violations: number;
-    witnesses: Array<Record<string, any>>;
-    marks: Array<Mark>;
-    roles: Array<Span>;
   }
 
   /**
@@ -629,72 +621,5 @@ declare namespace data {
   interface Advice {
     text: string;
     command: string;
-  }
-
-  /**
-   * A violation of a claim: a sentence with what belongs to it, and its operations.
-   */
-  interface ViolationRow {
-    claim: string;
-    finding: Finding;
-    operations: Array<Record<string, any>>;
-  }
-
-  /**
-   * One violation. Runs of earlier releases have only `kind`, `sentence` and `rows`.
-   *
-   * Attributes:
-   *     id: The type of the violation, see `harness.violations`.
-   *     kind: The released text of that type.
-   *     cause: Distinguishes violations of one type that have different causes, such as crashes.
-   *     keys: The keys concerned.
-   *     nodes: The nodes or processes concerned.
-   *     time_ns: When it was observed, if no operation shows it.
-   *     value: The value concerned.
-   *     first: The operation that the violation starts with, by the index of its invocation.
-   *     wrong: The operation whose reply is wrong.
-   *     heading: The start of the headline, if the type has its own.
-   *     summary: The rest of the headline.
-   */
-  interface Finding {
-    id: string;
-    kind: string;
-    sentence: string;
-    rows: Array<Row>;
-    cause: string;
-    keys: Array<any>;
-    nodes: Array<string>;
-    time_ns: number | null;
-    value: any;
-    first: number | null;
-    wrong: number | null;
-    heading: string;
-    summary: string;
-  }
-
-  /**
-   * A line in the table of a violation. `begin_s`, `end_s`: seconds since the clients began;
-   * `end_s` is None if it did not end. `who`: a process, the node that replied, or both; or the name
-   * of a fault. `index`: of the invocation in the history, if it is an operation; `fault`: the
-   * number of a fault.
-   */
-  interface Row {
-    begin_s: number;
-    end_s: number | null;
-    who: string;
-    what: string;
-    outcome: string;
-    index: number | null;
-    fault: number | null;
-  }
-
-  /**
-   * A time during which a node was the primary (`role`), or said so, or a fault acted on it.
-   */
-  interface Span {
-    node: string;
-    start_s: number;
-    end_s: number;
-    role: string;
   }
 }

@@ -208,7 +208,7 @@ function toldOf(all, row) {
 }
 
 /**
- * Returns what an operation did, as `lines_of` of harness/report/bars.py does.
+ * Returns what an operation did, as `lines_of` of harness/report/drawings/bars.py does.
  * @param {string} f
  * @param {any} value
  * @param {boolean} answered

@@ -15,7 +15,7 @@ from harness.history import sentences
 from harness.history.events import Event, Primaries
 from harness.history.recorded import Recorded
 from harness.judging.moment import LossWindow
-from harness.report.bars import Operation
+from harness.report.drawings.bars import Operation
 
 STOOD_MAX: Final = 2  # faults that are told beside a promotion
 PROMOTED_MAX: Final = 3  # promotions of which nobody knows after which a value was gone

@@ -1,4 +1,4 @@
-"""How wide texts are in a picture, so that what stands there fits.
+"""Text in drawings: escaping, which no template does for them, and widths, so that it fits.
 
 Nobody knows the reader's font. DejaVu Sans is among the widest of those that systems draw texts of
 pages with, so that a text which fits in it fits in the others, too.
@@ -9,6 +9,10 @@ from __future__ import annotations
 import unicodedata
 from functools import cache
 from typing import Final
+
+import markupsafe
+
+from harness.printing import as_shown
 
 SIZE: Final = 12  # px, of all texts in pictures
 # Hundredths of the size, and the characters that are so wide.
@@ -49,3 +53,8 @@ def shortened(text: str, room: float) -> str:
             break
         head, tail = (head + 1, tail) if at == head else (head, tail - 1)
     return f"{text[:head].rstrip()}…{text[tail:].lstrip()}"
+
+
+def escape(text: object) -> markupsafe.Markup:
+    """Return a text of others, in one line, as a drawing can contain it."""
+    return markupsafe.escape(as_shown(str(text)))

@@ -1,5 +1,4 @@
-"""What programs that were written for an earlier release read of a report's document, besides what
-today's page shows: each part is made of that."""
+"""The fields of a report's document that only programs written for an earlier release read."""
 
 from __future__ import annotations
 
@@ -15,7 +14,8 @@ from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.report.axis import Axis
-from harness.report.bars import label
+from harness.report.data import Document
+from harness.report.drawings.bars import label
 
 ROLES: Final = {
     "primary": "primary",
@@ -46,6 +46,47 @@ class Span(msgspec.Struct, kw_only=True):
     start_s: float
     end_s: float
     role: str
+
+
+class ExtendedDocument(Document, kw_only=True):
+    """A document with the fields of earlier releases.
+
+    Attributes:
+        sentence: The headline.
+        violations: The findings in the evidence of all checks.
+        more_violations: The number of violations that the evidence omits.
+        witnesses: The counterexamples in the evidence.
+        marks: The times at which faults began and partitions ended.
+        roles: The periods in which a node was the primary, or the victim of a fault.
+    """
+
+    sentence: str
+    violations: list[ViolationRow]
+    more_violations: int
+    witnesses: list[dict[str, Any]]
+    marks: list[Mark]
+    roles: list[Span]
+
+    def embedded(self) -> Document:
+        return msgspec.structs.replace(
+            super().embedded(), violations=[], witnesses=[], marks=[], roles=[]
+        )
+
+
+def extended(shown: Document, results: Results, recorded: Recorded) -> ExtendedDocument:
+    return ExtendedDocument(
+        **msgspec.structs.asdict(shown),
+        sentence=shown.headline,
+        violations=violations(results, recorded),
+        more_violations=sum(
+            sum(claim.evidence["violations"].values()) - len(claim.evidence["findings"])
+            for claim in results.claims.values()
+            if "findings" in claim.evidence
+        ),
+        witnesses=contradictions(results, recorded),
+        marks=marks(recorded),
+        roles=roles(recorded, shown.axis, shown.nodes),
+    )
 
 
 def violations(results: Results, recorded: Recorded) -> list[ViolationRow]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -20,6 +21,7 @@ from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.sentences import counted
+from harness.report.drawings.lettering import escape
 
 STEPS_MAX: Final = 4  # of a transaction that are told
 WHOLE_MAX: Final = 200  # characters of a value in the details; the table of operations has all
@@ -224,3 +226,37 @@ def _scalars(value: Any) -> Iterator[str]:
             yield from _scalars(each)
     elif isinstance(value, str | int | float) and not isinstance(value, bool):
         yield str(value)
+
+
+_PART: Final = r"[^\s,;:()\[\]]"
+# What stands before a colon, or after `key`, is a key.
+_WORD: Final = re.compile(rf"(?<!{_PART})(?<!key )({_PART}+)(?!{_PART}|:)")
+
+
+class Values:
+    """Numbers of values, by what they are as text."""
+
+    def __init__(self, numbers: Mapping[str, int]) -> None:
+        self._numbers = numbers
+
+    @classmethod
+    def of(cls, operations: Iterable[Operation]) -> Values:
+        """Return the values that operations tell."""
+        its = list(operations)
+        known = frozenset[str]().union(*(o.values for o in its))
+        told = dict.fromkeys(word for o in its for line in o.lines for word in _WORD.findall(line))
+        return cls({word: i for i, word in enumerate(told) if word in known})
+
+    def of_operation(self, o: Operation) -> list[int]:
+        """Return the numbers of the values that an operation tells."""
+        words = dict.fromkeys(word for line in o.lines for word in _WORD.findall(line))
+        return [self._numbers[word] for word in words if word in self._numbers]
+
+    def marked(self, text: str, tag: str) -> str:
+        """Return a text as HTML or SVG, with each value in a tag of its own."""
+        return "".join(
+            f'<{tag} class="value" data-value="{self._numbers[part]}">{escape(part)}</{tag}>'
+            if part in self._numbers
+            else str(escape(part))
+            for part in _WORD.split(text)
+        )

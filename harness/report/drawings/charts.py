@@ -10,7 +10,7 @@ from typing import Any, Final
 from markupsafe import Markup
 
 from harness.report.axis import Lane
-from harness.report.escaping import escape
+from harness.report.drawings.lettering import escape
 
 WIDTH, LEFT, RIGHT = 960, 110, 12
 HIGH, GAP, LANE = 90, 14, 20  # pixels of a chart, below it, and of a lane

@@ -9,10 +9,9 @@ from markupsafe import Markup
 
 from harness.checkers.witness import Edge
 from harness.printing import as_shown
-from harness.report.bars import Operation
-from harness.report.escaping import escape
-from harness.report.lettering import shortened, width
-from harness.report.picture import (
+from harness.report.drawings.bars import Operation
+from harness.report.drawings.lettering import escape, shortened, width
+from harness.report.drawings.picture import (
     LINE,
     NARROWEST,
     PAD,

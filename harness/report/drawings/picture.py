@@ -20,11 +20,9 @@ from markupsafe import Markup
 from harness.history.names import client_name
 from harness.history.wording import decimals
 from harness.printing import as_shown
-from harness.report.bars import Operation
-from harness.report.escaping import escape
-from harness.report.lettering import shortened, width
-from harness.report.marks import Mark
-from harness.report.values import Values
+from harness.report.drawings.bars import Operation, Values
+from harness.report.drawings.lettering import escape, shortened, width
+from harness.report.drawings.marks import Mark
 
 LINE, PAD, GAP = 16, 7, 12  # px: a line of text, inside of a bar, between bars
 APART: Final = 16  # px between two events, at least

@@ -1,0 +1,1 @@
+"""SVG drawings of a counterexample (`picture`, `cycle`) and of a whole run (`charts`)."""
