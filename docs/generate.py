@@ -8,9 +8,7 @@ available on the machine (see `harness doctor`).
 
 from __future__ import annotations
 
-import ast
 import re
-import tomllib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
@@ -214,47 +212,6 @@ def options() -> str:
     return text.rstrip() + "\n"
 
 
-def layer(module: str) -> list[int]:
-    """Return a module's layer in each package that contains it, by import-linter's contracts."""
-    tools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
-    numbers = []
-    for contract in tools["importlinter"]["contracts"]:
-        for package in contract.get("containers", ()):
-            if module.startswith(f"{package}."):
-                child = module.removeprefix(f"{package}.").partition(".")[0]
-                layers = enumerate(contract["layers"], 1)
-                numbers.append(max(n for n, text in layers if child in re.split("[ .]", text)))
-    return numbers
-
-
-def modules_of(*packages: str) -> Callable[[], str]:
-    """Return what makes the map of packages, the upper layers first: modules and packages in the
-    first of `packages`, and the packages in the others. Old names are left out."""
-
-    def made() -> str:
-        rows = []
-        for package in packages:
-            folder = ROOT / package
-            for path in folder.iterdir():
-                file = path / "__init__.py" if path.is_dir() else path
-                if file.suffix != ".py" or not file.exists() or file == folder / "__init__.py":
-                    continue
-                if package != packages[0] and not path.is_dir():
-                    continue
-                what = (ast.get_docstring(ast.parse(file.read_text())) or "").split("\n\n")[0]
-                if not what.startswith("The old name"):
-                    name = ".".join(Path(package, path.stem).parts)
-                    shown = f"{path.stem}/" if path.is_dir() else path.stem
-                    inside = Path(package).relative_to(Path(package).parts[0])
-                    rows.append(
-                        (layer(name), f"`{inside / shown if inside.parts else shown}`", what)
-                    )
-        counted = ((".".join(map(str, numbers)), *row) for numbers, *row in sorted(rows))
-        return table(("layer", "package or module", "what it is"), counted)
-
-    return made
-
-
 def code_of(name: str) -> Callable[[], str]:
     """Return what makes the code of an example, which `tests/test_extensions.py` runs."""
     file = ROOT / "tests" / "extensions" / name
@@ -277,8 +234,6 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "target options": target_options,
     "environment options": environment_options,
     "options": options,
-    "modules of harness": modules_of("harness"),
-    "modules of targets": modules_of("targets", "targets/replicated", "targets/memorydb_py"),
     "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
     "anomalies of objects": anomalies.section(anomalies.OBJECTS),
     **{name: code_of(name) for name in EXAMPLES},

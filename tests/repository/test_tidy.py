@@ -157,6 +157,15 @@ def test_links_between_documents_resolve() -> None:
             assert (path.parent / target).exists(), f"{path}: {target}"
 
 
+def test_the_architecture_page_is_short_and_its_paths_exist() -> None:
+    text = (ROOT / "docs/architecture.md").read_text()
+    assert len(re.findall(r"\S*\w\S*", text)) < 1500
+    for section in text.split("\n## "):
+        base = re.search(r"Paths are below `(.*?)`", section)
+        for path in re.findall(r"`([\w/]+(?:/|\.py|\.toml))`", section):
+            assert (ROOT / path).exists() or (base and (ROOT / base[1] / path).exists()), path
+
+
 def test_every_test_that_a_document_names_exists() -> None:
     text = "".join(path.read_text() for path in ROOT.glob("tests/**/*.py"))
     known = set(re.findall(r"def (test_\w+)", text))
