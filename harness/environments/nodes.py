@@ -7,7 +7,6 @@ from typing import Final
 from harness.errors import UsageError
 
 CLIENT: Final = "client"  # the port that every process has
-BUS: Final = "/bus"
 CLIENT_PORT_NUMBER: Final = 6379  # where a process has its own IP address, as in the simulator
 NAMED_PORTS_OFFSET: Final = 10_000
 

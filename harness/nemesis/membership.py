@@ -7,7 +7,7 @@ import contextlib
 from typing import Any
 
 from harness.db import ChangesMembers, Database, MovesReplicas
-from harness.environments.nodes import BUS
+from harness.environments.nodes import on_port
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
 from harness.nemesis import victims
@@ -165,7 +165,7 @@ def _can_found(system: System[Any, Any], node: str) -> bool:
         return False
     cut = flows(system.grudge())
     if not system.azs:
-        return not any(node in (a.removesuffix(BUS), b.removesuffix(BUS)) for a, b in cut)
+        return not any(node in link or on_port(node, "bus") in link for link in cut)
     reached = [az for az in system.azs if not {(node, az), (az, node)} & cut]
     return 2 * len(reached) > len(system.azs)
 

@@ -20,7 +20,7 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 from msgspec import Meta
 
 from harness.db import Database, HasBus
-from harness.environments.nodes import BUS
+from harness.environments.nodes import on_port
 from harness.environments.protocol import CanAnnounce, Environment, Grudge
 from harness.errors import UsageError
 from harness.history.sentences import Told, counted
@@ -404,7 +404,10 @@ def _resolved(system: System[Any, Any], kind: str, grudge: Grudge, topology: Top
         for sink, sources in grudge.items()
     }
     if kind == "bus":
-        return {sink + BUS: frozenset(s + BUS for s in sources) for sink, sources in named.items()}
+        return {
+            on_port(sink, "bus"): frozenset(on_port(source, "bus") for source in sources)
+            for sink, sources in named.items()
+        }
     return named if SHAPES[kind].group == "log" else grudges.expand(named, system.env.processes)
 
 
