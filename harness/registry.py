@@ -1,7 +1,8 @@
 """Classes by name: those registered by entry point, and any given as `module:Class`.
 
 Groups are `harness.targets`, `harness.environments`, `harness.faults`, `harness.workloads` and
-`harness.models`, and for protocol plug-ins `harness.bindings` and `harness.workers`.
+`harness.models`, and for protocol plug-ins `harness.bindings`, `harness.workers`,
+`harness.commands` and `harness.plugins`.
 The entry points of `harness.options` name declarations instead, see there; environments load
 further groups, see `environments.plugins`.
 """

@@ -1,4 +1,4 @@
-"""The command line: one file a command, each from options to a spec, to the pipeline, to text.
+"""The command line: each command turns options into a spec, calls the pipeline and prints text.
 
 `text` prints runs and verdicts.
 """

@@ -1,8 +1,19 @@
-"""What the commands about databases in the background share."""
+"""`harness fault` and `harness heal`, and the option that names a background database.
+
+`up` and `down` have their own files, because they are slower to import.
+"""
 
 from __future__ import annotations
 
 import click
+
+from harness.cli.completion import registered
+from harness.cli.parameters import Command
+from harness.errors import UsageError
+from harness.history.sentences import did, measured
+from harness.printing import echo, echo_json
+from harness.testing.launcher import ask
+from harness.testing.state_file import find_database
 
 NAME = click.option(
     "--name",
@@ -10,3 +21,81 @@ NAME = click.option(
     metavar="NAME",
     help="Name of the background database.  [default: the name of the current folder]",
 )
+
+
+@click.command(
+    name="fault",
+    cls=Command,
+    examples={
+        "Kill the primary": "harness fault kill primary",
+        "Delay a replica's network traffic for five seconds": (
+            "harness fault slow replica delay_ms=200 --for 5s"
+        ),
+    },
+)
+@click.argument("words", nargs=-1, required=True, metavar="FAULT [NODE] [ARGUMENT=VALUE]…",
+                shell_complete=registered("harness.faults"))  # fmt: skip
+@click.option(
+    "--for",
+    "for_s",
+    default=None,
+    metavar="TIME",
+    help="Heal the fault automatically after this time, such as 5s.",
+)
+@NAME
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON.")
+def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: bool) -> int:
+    """Inject a fault into the background database.
+
+    The database is the one that `harness up` started. The fault lasts until you run `harness heal`,
+    unless you pass --for. NODE is `primary`, `replica` or the name of a node. Arguments that you
+    omit are chosen at random. See `harness list faults` for the faults, and docs/faults.md for
+    their arguments.
+    """
+    named = [word for word in words if "=" not in word]
+    given = dict(word.split("=", 1) for word in words if "=" in word)
+    if given.keys() & {"fault", "for"}:
+        raise UsageError(
+            "fault= and for= are not fault arguments: pass the fault's name first and its duration "
+            "with --for, such as `harness fault pause primary --for 5s`"
+        )
+    asked = {"fault": " ".join(named), **given} | ({} if for_s is None else {"for": for_s})
+    begun = ask(find_database(name), "POST", "/faults", asked)
+    if as_json:
+        echo_json(begun)
+        return 0
+    ends = "" if for_s is None else f"; will be healed after {begun['for_s']:g} s"
+    echo(f"{begun['number']}  {begun['fault']}: {did(begun['fault'], begun['did'])}{ends}")
+    return 0
+
+
+@click.command(
+    name="heal",
+    cls=Command,
+    examples={
+        "Heal all faults": "harness heal",
+        "Heal only fault number 2": "harness heal 2",
+    },
+)
+@click.argument("number", type=int, required=False)
+@NAME
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per fault.")
+def heal(number: int | None, name: str | None, as_json: bool) -> int:
+    """Heal faults of the background database and print their effects.
+
+    NUMBER is the number that `harness fault` printed. Without it, all active faults are healed. The
+    command returns when all nodes are running again.
+    """
+    healed = ask(
+        find_database(name), "DELETE", "/faults" if number is None else f"/faults/{number}"
+    )
+    for each in healed:
+        if as_json:
+            echo_json(each)
+            continue
+        effect = measured(each["effect"]) or "the fault had an effect"
+        effect = effect if each["effective"] else "the fault had no effect"
+        echo(f"{each['number']}  {each['fault']} healed: {effect}")
+    if not healed and not as_json:
+        echo("no fault is active")
+    return 0

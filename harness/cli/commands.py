@@ -20,7 +20,7 @@ from harness.inputs import code as users_code
 from harness.printing import echo
 from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
-# Name -> module of this package, and the first line of its help, equal to that of its docstring.
+# Name -> `module[:function]` in this package, and the first line of the command's docstring.
 # A command without a module belongs to a plug-in: see the entry points of `harness.commands`.
 COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "run": ("run", "Run a workload under faults and check the history for violations."),
@@ -31,8 +31,8 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "doctor": ("doctor", "Show which servers and tools are available on this machine."),
     "matrix": ("matrix", "Run every combination of targets, workloads, faults and seeds."),
     "up": ("up", "Start a database in the background and print its addresses."),
-    "fault": ("fault", "Inject a fault into the background database."),
-    "heal": ("heal", "Heal faults of the background database and print their effects."),
+    "fault": ("background:fault", "Inject a fault into the background database."),
+    "heal": ("background:heal", "Heal faults of the background database and print their effects."),
     "down": ("down", "Stop the background database and check the recorded commands."),
     "shrink": ("shrink", "Minimize a failing simulated run."),
     "replay": ("replay", "Repeat a simulated run and verify that it is identical."),
@@ -55,7 +55,8 @@ GROUPS: Mapping[str, str] = {
 def _imported(name: str) -> Any:
     module = COMMANDS[name][0]
     if module is not None:
-        return importlib.import_module(f"harness.cli.{module}").command
+        module, _, attribute = module.partition(":")
+        return getattr(importlib.import_module(f"harness.cli.{module}"), attribute or "command")
     from harness.registry import load  # slow to import, and not needed for the help
 
     return load("harness.commands", name)

@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from harness.cli.parameters import Command
-from harness.cli.place import place_options
+from harness.cli.servers import place_options
 from harness.environments.guard import clean_leftovers
 from harness.environments.protocol import LooksAtHosts
 from harness.environments.shell import require

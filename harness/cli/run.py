@@ -16,7 +16,6 @@ from harness.cli.completion import registered, registered_list
 from harness.cli.interrupts import Interrupts
 from harness.cli.outputs import Outputs, output_options
 from harness.cli.parameters import OUTPUT_GROUPS, Command, Number, Size, Time, Whole, tell
-from harness.cli.place import place_options
 from harness.cli.servers import (
     BINARY,
     ENVIRONMENT,
@@ -28,6 +27,7 @@ from harness.cli.servers import (
     TLS_CA,
     TLS_CERT,
     USER,
+    place_options,
 )
 from harness.cli.text import RESULTS, LiveLine
 from harness.errors import UsageError

@@ -12,7 +12,6 @@ import click
 from harness.cli.background import NAME
 from harness.cli.completion import registered
 from harness.cli.parameters import Command
-from harness.cli.place import place_options
 from harness.cli.servers import (
     BINARY,
     ENVIRONMENT,
@@ -24,6 +23,7 @@ from harness.cli.servers import (
     TLS_CA,
     TLS_CERT,
     USER,
+    place_options,
 )
 from harness.cli.text import RESULTS, LiveLine
 from harness.errors import HarnessError

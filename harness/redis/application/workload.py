@@ -11,7 +11,6 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from harness.checkers.verdict import Checker
-from harness.db import Disturbance
 from harness.errors import UsageError
 from harness.generators import Generator
 from harness.history.confirmation_events import Replayed
@@ -51,10 +50,8 @@ class Application(Workload):
     kept."""
 
     name = "application"
-    depends_on: frozenset[Disturbance] = frozenset()
     reads = frozenset({"read"})
     forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
-    minimum: Mapping[str, int] = {}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -103,9 +100,6 @@ class Application(Workload):
         raise UsageError(
             "--workload application needs a program to run; pass --application COMMAND"
         )
-
-    def final(self) -> Generator | None:
-        return None
 
     def claims(self) -> dict[str, Checker]:
         return {
