@@ -86,6 +86,18 @@ def test_its_split_brain_is_found(simulated: dict[str, harness.Run]) -> None:
     assert {violation.claim for violation in results.violations} == {"linearizable"}
 
 
+def test_the_other_commands_work_without_redis(simulated: dict[str, harness.Run]) -> None:
+    run = simulated["register"].path
+    lines = ["--help", "run --help", "list", f"check '{run}'", f"report '{run}'", "demo"]
+    done = subprocess.run(  # in a folder from which the database's class cannot be imported
+        [sys.executable, "-c", WITHOUT_REDIS, *lines],
+        cwd=run, capture_output=True, text=True, timeout=120, check=False,
+    )  # fmt: skip
+    assert done.stderr.startswith("harness: cannot load the command 'demo'"), done.stderr
+    assert "list-append" in done.stdout
+    assert_valid_under_faults(simulated["register"])
+
+
 @pytest.mark.real
 def test_it_is_valid_as_real_processes(tmp_path: Path) -> None:
     grudge = {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}
