@@ -113,7 +113,7 @@ def plugins() -> list[Any]:
 
 
 def usable_names(group: str) -> list[str]:
-    """Return `names`, without the built-in classes that need a library which is not installed."""
+    """Return `names`, without the built-in classes that need a missing library or plug-in."""
     return [name for name in names(group) if not _lacks_library(_registered(group)[name])]
 
 
@@ -122,8 +122,16 @@ def _lacks_library(entry_point: EntryPoint) -> bool:
         try:
             entry_point.load()
         except ImportError as e:  # `load` reports a missing module of our own
-            return (e.name or "").partition(".")[0] not in _OWN_PACKAGES
+            missing = e.name or ""
+            return missing.partition(".")[0] not in _OWN_PACKAGES or _in_absent_plugin(missing)
     return False
+
+
+def _in_absent_plugin(module: str) -> bool:
+    """Return whether a module belongs to the package of a plug-in that cannot be imported."""
+    present = {plugin.__name__ for plugin in plugins()}
+    absent = {entry.module for entry in _registered("harness.plugins").values()} - present
+    return any(f"{module}.".startswith(f"{each.rpartition('.')[0]}.") for each in absent)
 
 
 def compat() -> Any:
