@@ -27,8 +27,13 @@ from targets.memorydb_py.arguments import is_loopback, parsed
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.node.context import NodeContext, Usage
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.snapshots.object_server import RemoteStore, serve_objects
-from targets.memorydb_py.snapshots.objects import Directory, ObjectsOf, ObjectStore
+from targets.memorydb_py.snapshots.objects import (
+    Directory,
+    ObjectsOf,
+    ObjectStore,
+    RemoteStore,
+    serve_objects,
+)
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
 PROBE_BYTES = 4096

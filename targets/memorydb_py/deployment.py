@@ -1,24 +1,210 @@
-"""The processes of a run: those that the harness starts, or those that it finds running.
+"""The processes of a run: how the harness starts them, or attaches to running ones.
 
-`Deployment` and `Attachment` answer the same questions, so that nobody else has to know which of
-the two it is.
+`Deployment` and `Attachment` have the same interface, so callers need not distinguish them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import sys
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePath
 
-from harness.environments.protocol import CanAdopt, CanStart, ProcessSpec, Remote
+from harness.environments.protocol import (
+    CanAdopt,
+    CanStart,
+    ProcessSpec,
+    Remote,
+    ServesApplications,
+)
 from harness.errors import EnvironmentFailed, UsageError
-from harness.host import Address
+from harness.host import Address, Host
+from harness.inputs.search_path import python_command
 from targets.control import ControlPath, fields
-from targets.memorydb_py.processes import SECRET
-from targets.memorydb_py.snapshots.object_server import RemoteStore
-from targets.memorydb_py.snapshots.objects import Directory, ObjectStore
-from targets.memorydb_py.specs import OBJECTS, SNAPSHOTTER, Specs
+from targets.memorydb_py.configuration import Configuration
+from targets.memorydb_py.node.context import NodeContext
+from targets.memorydb_py.node.node import Node
+from targets.memorydb_py.processes import PASSWORD, SECRET, Parts
+from targets.memorydb_py.slots.ownership import to_text
+from targets.memorydb_py.snapshots.objects import (
+    Directory,
+    ObjectsOf,
+    ObjectStore,
+    OnDisk,
+    RemoteStore,
+    serve_objects,
+)
+from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
+from targets.memorydb_py.topology import Shards
+
+# Each process is specified twice: by the coroutine that a simulation runs, and by the command line
+# of `__main__` for a real process. The two stand side by side so that differences are visible.
+
+SNAPSHOTTER = "snapshotter"
+OBJECTS = "objects"
+
+
+class Specs:
+    """Describes processes as they are to be started now.
+
+    `settings`: those of nodes. `logs`: the names of all logs that there have been. `simulated`: the
+    nodes that were started last, if they are simulated."""
+
+    def __init__(
+        self,
+        env: CanStart,
+        parts: Parts,
+        module: str,
+        configuration: Configuration,
+        *,
+        azs: Sequence[str],
+        shards: Shards,
+        logs: Collection[str],
+        bug: Sequence[str],
+    ) -> None:
+        """`module`: what runs as a real process. `bug`: the arguments that put a deliberate bug
+        into it."""
+        self.settings = configuration.settings
+        self._env = env
+        self._parts = parts
+        self._given = configuration.given
+        self._every = configuration.snapshots
+        self._azs = azs
+        self._shards = shards
+        self._logs = logs
+        self._python = env.program("python", None) if isinstance(env, Remote) else sys.executable
+        self._command = module, bug
+        self._created: dict[str, None] = {}
+        self.simulated: dict[str, Node] = {}
+
+    def of(self, process: str) -> ProcessSpec:
+        if process == SNAPSHOTTER:
+            return self._snapshotter()
+        if process == OBJECTS:
+            return self._object_store()
+        return self._az(process) if process in self._azs else self._node(process)
+
+    def addresses(self) -> Mapping[str, Address]:
+        """Return the addresses of the nodes as clients and other nodes know them."""
+        env = self._env
+        known = env.public_address if isinstance(env, ServesApplications) else env.control_address
+        nodes = {node: known(node) for node in env.nodes}
+        if self._env.simulated:
+            return {node: (node, port) for node, (_, port) in nodes.items()}
+        return nodes
+
+    @property
+    def folder(self) -> PurePath:
+        """The folder of the snapshots of real processes."""
+        return PurePath(self._env.data_dir(SNAPSHOTTER)).parent / "snapshots"
+
+    def _snapshotter(self) -> ProcessSpec:
+        node, objects = self._env.processes[SNAPSHOTTER], self._objects(SNAPSHOTTER)
+        near, version = self._near(node), self.settings.engine_version
+        settings = SnapshotSettings(every=self._every, version=version)
+
+        async def main(host: Host) -> None:
+            assert objects is not None
+            await self._parts.snapshotter(host, near, list(self._logs), objects, settings)
+
+        argv = self._argv("snapshotter", SNAPSHOTTER, near) + self._log_words()
+        argv += ["--every", str(self._every), "--option", f"engine-version={version}"]
+        return ProcessSpec(name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret())
+
+    def _object_store(self) -> ProcessSpec:
+        node = self._env.processes[OBJECTS]
+
+        async def main(host: Host) -> None:
+            await serve_objects(host, OnDisk(host.disk), self._parts.secret)
+
+        argv = self._argv("objects", OBJECTS, [])
+        argv += ["--snapshots", str(self.folder)]
+        return ProcessSpec(name=OBJECTS, node=node, argv=argv, main=main, env=self._secret())
+
+    def _az(self, name: str) -> ProcessSpec:
+        """An AZ is told to create its log the first time only. One that has lost its disk and began
+        anew as an original member would vote without the entries that it had acknowledged, and
+        these could be lost."""
+        create, logs = name not in self._created, list(self._logs)
+        self._created.setdefault(name)
+
+        async def main(host: Host) -> None:
+            await self._parts.az(host, self._azs, logs, create=create)
+
+        argv = self._argv("az", name, [name, *(az for az in self._azs if az != name)])
+        argv += self._log_words()
+        if create:
+            argv.append("--create")
+        node = self._env.processes[name]
+        return ProcessSpec(name=name, node=node, argv=argv, main=main, env=self._secret())
+
+    def _node(self, name: str) -> ProcessSpec:
+        near, settings, objects = self._near(name), self.settings, self._objects(name)
+        shard = self._shards.of(name).seen()
+        nodes = {n: at for n, at in self.addresses().items() if n in shard.nodes}
+        slots = [(first, last, 0) for first, last in shard.slots]
+        context = NodeContext(
+            nodes=nodes, shard=shard.name, slots=slots,
+            objects=None if objects is None else ObjectsOf(objects, shard.name),
+            # Deliberate bugs are looked for from outside, as in servers that check nothing.
+            checks_replies=self._env.simulated and not self._command[1],
+        )  # fmt: skip
+
+        async def main(host: Host) -> None:
+            self.simulated[name] = self._parts.node(host, near, settings, context)
+            await self.simulated[name].run()
+
+        argv = self._argv("node", name, near)
+        argv += ["--shard", shard.name, "--slots", to_text(slots)]
+        for node, (host, port) in nodes.items():
+            argv += ["--node", f"{node}={host}:{port}"]
+        for option, value in {**self._given, "engine-version": settings.engine_version}.items():
+            if option != "requirepass":
+                argv += ["--option", f"{option}={value}"]
+        env = self._secret()
+        if settings.requirepass:
+            env[PASSWORD] = settings.requirepass
+        return ProcessSpec(name=name, node=name, argv=argv, main=main, env=env)
+
+    # --- what they share
+
+    def _near(self, host: str) -> list[str]:
+        """Return the AZs, the one on this host first."""
+        return sorted(self._azs, key=lambda az: (self._env.processes[az] != host, az))
+
+    def _objects(self, process: str) -> ObjectStore | None:
+        """Return the object store as a simulated process sees it; None without snapshots."""
+        if not self._every:
+            return None
+        address = partial(self._env.address, OBJECTS, seen_from=process)
+        return RemoteStore(address, self._parts.secret)
+
+    def _secret(self) -> dict[str, str]:
+        """Return the variables of real processes. Secrets are not among their arguments, as every
+        user of the machine sees those."""
+        return {SECRET: self._parts.secret.decode()}
+
+    def _log_words(self) -> list[str]:
+        return [word for shard in self._logs for word in ("--shard", shard)]
+
+    def _argv(self, role: str, name: str, azs: Sequence[str]) -> list[str]:
+        env, (module, bug) = self._env, self._command
+        host, port = env.control_address(name)
+        argv = [*python_command(module, role, "--name", name, python=self._python), *bug]
+        argv += ["--listen", f"{host}:{port}"]
+        if isinstance(env, Remote) and (dials := env.dials_from(name)):
+            argv += ["--dial-from", "{}-{}".format(*dials)]
+        for az in azs:
+            host, port = env.control_address(az) if az == name else env.address(az, seen_from=name)
+            argv += ["--az", f"{az}={host}:{port}"]
+        if self._every and role in ("node", "snapshotter"):
+            if OBJECTS in env.processes:
+                host, port = env.address(OBJECTS, seen_from=name)
+                argv += ["--objects", f"{host}:{port}"]
+            else:
+                argv += ["--snapshots", str(self.folder)]
+        return argv
 
 
 def declare(env: CanStart, azs: Sequence[str], *, snapshots: bool) -> None:
@@ -53,7 +239,7 @@ class Deployment:
         secret: bytes,
         spec_of: Callable[[str], ProcessSpec] | None = None,
     ) -> None:
-        """`spec_of`: returns how to start a process, by default as `specs` describes it."""
+        """`spec_of`: returns how to start a process, by default as this module specifies it."""
         self._spec_of = spec_of or specs.of
         self.store = OBJECTS if OBJECTS in env.processes else None
         self.trims = SNAPSHOTTER in env.processes

@@ -1,16 +1,21 @@
-"""The entries of a shard's log: effects of commands, changes of leadership, and moves of slots.
+"""The entries of a shard's log, and the checks that run while they are replayed.
 
 An entry with effects is a list of commands, each a list of bytes, which are applied together. The
-other entries are about leadership, or about slots that move to another shard; in the log they are
-lists that begin with a number.
+other entries record leadership changes and slot migrations; in the log they are lists that begin
+with a number.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import msgspec
+
+from harness.redis.resp import Error
+from targets.engine.protocol import Outcome
+from targets.memorydb_py.log.interface import Batch
 
 
 class Leader(NamedTuple):
@@ -185,3 +190,26 @@ def _control(fields: list[Any]) -> Control:
         raise ValueError(f"unknown entry type {kind!r}")
     known = _TYPES[kind]
     return msgspec.convert(values[: len(known._fields)], known)  # later versions may add fields
+
+
+# Replay checks that each entry can be applied, and verifies the running checksum. An AZ's checksum
+# on disk covers a record as the AZ received it. It does not show that the primary wrote that
+# record, or that a copy of the shard started from the right snapshot. The running checksum does:
+# the primary appends its own, which covers all earlier batches in order.
+
+
+class Inapplicable(Exception):
+    """An entry of the log that can't be applied to the data."""
+
+
+def check(outcome: Outcome) -> Outcome:
+    """Return the outcome of applying an entry; raises `Inapplicable` if its reply is an error."""
+    if isinstance(outcome.reply, Error):
+        raise Inapplicable(f"an effect can't be applied: {outcome.reply}")
+    return outcome
+
+
+def checksum(batch: Batch, before: int) -> int:
+    """Return the running checksum, a CRC-32, after a batch. `before`: that of all earlier ones."""
+    head = b"%d %d %d " % (batch.epoch, batch.first, batch.last)
+    return zlib.crc32(batch.payload, zlib.crc32(head, before))

@@ -17,12 +17,11 @@ from harness.redis.client.replies import role as role_name
 from harness.redis.database import RedisDatabase
 from targets.control import ControlPath
 from targets.memorydb_py.audit.auditor import Auditor
-from targets.memorydb_py.deployment import Attachment, Deployment
+from targets.memorydb_py.deployment import SNAPSHOTTER, Attachment, Deployment
 from targets.memorydb_py.log.inspect import NewLogs
 from targets.memorydb_py.log.interface import Unreachable
 from targets.memorydb_py.node.commands.cluster import node_id
 from targets.memorydb_py.node.moving.jobs import ENDED
-from targets.memorydb_py.specs import SNAPSHOTTER
 from targets.memorydb_py.topology import ASK_TIMEOUT_S, Roles, Shards
 
 HAND_OVER_NS = 3 * 10**9

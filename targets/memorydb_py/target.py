@@ -2,7 +2,7 @@
 
 This class puts the parts together, each of which has one idea:
 
-- `deployment`, `specs`: which processes there are, and how each is started;
+- `deployment`: which processes there are, and how each is started;
 - `topology`: who is the primary of each shard, and who owns which slots;
 - `operator`: what is done with shards that run;
 - `audit`: what the logs have, read from outside.
@@ -30,18 +30,17 @@ from targets.bugs import Planted
 from targets.control import ControlPath
 from targets.engine.protocol import Engine
 from targets.memorydb_py.audit.auditor import Auditor
-from targets.memorydb_py.audit.nodes import NodeData
+from targets.memorydb_py.audit.differences import NodeData
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.bugs.hunting import HUNTING
 from targets.memorydb_py.configuration import DESCRIBED, Configuration, configured, sooner
-from targets.memorydb_py.deployment import Attachment, Deployment, declare
+from targets.memorydb_py.deployment import SNAPSHOTTER, Attachment, Deployment, Specs, declare
 from targets.memorydb_py.invariants import BROKEN
 from targets.memorydb_py.log.inspect import AzCopies, NewLogs
 from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET, Parts
-from targets.memorydb_py.specs import SNAPSHOTTER, Specs
 from targets.memorydb_py.topology import Roles, Shards
 
 AZS: Sequence[str] = ("az1", "az2", "az3")

@@ -18,10 +18,8 @@ from harness.inputs.credentials import Credentials
 from harness.redis.client import mismatch
 from harness.topology import Shard, Topology
 from targets.control import POLL_S, ControlPath, Refreshed, fields
-from targets.replicated.discovery import mode_of
-from targets.replicated.lineage import Claim, Lineage
-from targets.replicated.listed import unlooked
-from targets.replicated.replication_state import KnownTopology, replication_info
+from targets.replicated.discovery import mode_of, unlooked
+from targets.replicated.replication_state import Claim, KnownTopology, Lineage, replication_info
 
 POLL_INTERVAL_NS = 10**9
 REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5

@@ -23,8 +23,8 @@ from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.inputs.addresses import shown
 from targets.replicated.base import START_TIMEOUT_S
-from targets.replicated.durability import ask_settings, weakness_of_nodes
 from targets.replicated.operator import OperatorFailover
+from targets.replicated.promises import ask_settings, weakness_of_nodes
 
 PASSWORD = "HARNESS_PASSWORD"
 OF_ALL = ("host", "port", "dir", "node")

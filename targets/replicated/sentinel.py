@@ -41,7 +41,7 @@ from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, BalancedGuide, Balancer
 from targets.replicated.discovery import fields_of, watched, watched_nodes
 from targets.replicated.guides import Questions, SentinelGuide
-from targets.replicated.lineage import Claim
+from targets.replicated.replication_state import Claim
 from targets.replicated.vanilla import Vanilla
 
 NAME = "s1"  # by which the Sentinels know the primary: the shard's

@@ -27,15 +27,53 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, version_of
-from targets.control import POLL_S, ControlPath, suppress_unless_refused
+from targets.control import POLL_S, ControlPath, fields, suppress_unless_refused
 from targets.replicated import promises
 from targets.replicated.binaries import Binaries, refuses_debug
 from targets.replicated.command import Commanded
-from targets.replicated.durability import DURABLE, ask_settings, weakness, weakness_of_nodes
-from targets.replicated.evictions import Evictions
-from targets.replicated.listed import with_replicas
+from targets.replicated.discovery import with_replicas
 from targets.replicated.operator import SYNCED, OperatorFailover
+from targets.replicated.promises import DURABLE, ask_settings, weakness, weakness_of_nodes
 from targets.replicated.replication_state import replication_info
+
+# Evictions: keys that servers drop under their `maxmemory-policy`.
+
+
+class Evictions:
+    """Counts them from `begin` on. A server that was restarted counts from 0 again."""
+
+    def __init__(self, control: ControlPath, nodes: Sequence[str]) -> None:
+        self._control = control
+        self._nodes = nodes
+        self._before: dict[str, int] = {}
+
+    async def begin(self) -> None:
+        self._before = {node: count for node in self._nodes if (count := await self._count(node))}
+
+    async def found(self) -> list[Evicted]:
+        """Return the nodes that have evicted keys since."""
+        found = []
+        for node in self._nodes:
+            now, before = await self._count(node), self._before.get(node, 0)
+            keys = now - before if now >= before else now
+            if keys:
+                found.append(Evicted(node=node, keys=keys, policy=await self._policy(node)))
+        return found
+
+    async def _count(self, node: str) -> int:
+        text = (await self._info(node, "stats")).get("evicted_keys", "")
+        return int(text) if text.isdecimal() else 0
+
+    async def _policy(self, node: str) -> str:
+        return (await self._info(node, "memory")).get("maxmemory_policy", "unknown")
+
+    async def _info(self, node: str, section: str) -> dict[str, str]:
+        """Return what a server says of itself; nothing if it does not answer."""
+        try:
+            return fields(await self._control.ask(node, "INFO", section, timeout_s=1.0))
+        except EnvironmentFailed:
+            return {}
+
 
 # Defaults that suit runs of seconds: short delays in replication, no snapshots, no AOF.
 SHORT_RUNS = {

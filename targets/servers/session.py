@@ -1,12 +1,11 @@
-"""A connection: requests and replies in order, each reply sent once its data are committed.
+"""A client session: requests and replies in order, each reply sent once its data are committed.
 
-Replies in RESP have no numbers, so a client takes the next one for the answer to its oldest
-request. A reply that could go therefore waits behind one whose data are not committed, but commands
-go on: to wait for each commit before the next command would make a pipeline take a round trip for
-each write.
+RESP replies carry no request ids, so a client matches each reply with its oldest request. A ready
+reply therefore queues behind one whose data are not committed, but execution continues: waiting for
+each commit before the next command would cost a pipeline a round trip per write.
 
-A client that reads no replies is not kept from sending. Some read only when they have sent
-everything, and client and server would wait for each other. Its commands wait instead.
+A client that reads no replies can still send. Some clients read only after they have sent
+everything, so refusing their input would deadlock. Their commands are queued instead.
 """
 
 from __future__ import annotations
@@ -19,7 +18,69 @@ from typing import Any, Protocol, TypeVar, cast
 from harness.points import sometimes
 from harness.redis.resp import Command, Error, RequestParser, encode
 from targets.servers.statistics import Statistics
-from targets.servers.turns import Turns
+
+# Sessions share the event loop: in one turn of the loop they execute commands for at most SLICE_NS
+# together. The remaining work continues in the next turn, first come, first served.
+#
+# Detecting the end of a turn takes a timer, which costs a good part of a request. So no timer is
+# set while a slice lasts, over however many turns. Work that arrives after the slice has ended
+# waits for the next turn, in which a new slice begins.
+
+SLICE_NS = 10_000_000
+SHARE_NS = 1_000_000  # of a session, while others wait
+
+# Works until `Turns.over`, and returns whether there is more to do.
+Work = Callable[[], bool]
+
+
+class Turns:
+    """`spent_ns`: a clock of the processor's work; in a simulation, of what was charged."""
+
+    def __init__(self, spent_ns: Callable[[], int]) -> None:
+        self._spent_ns = spent_ns
+        self._end_ns = self._share_end_ns = 0
+        self._waiting: deque[Work] = deque()
+        self._timer: asyncio.TimerHandle | None = None  # until the next turn, if it is awaited
+
+    def over(self) -> bool:
+        """Return whether the time of this slice, or of who works in it, is used up: a worker then
+        stops after a command."""
+        now = self._spent_ns()
+        return now >= self._end_ns or (now >= self._share_end_ns and bool(self._waiting))
+
+    def take(self, work: Work) -> None:
+        """Call `work` now, or in the next turn if the slice is over or others wait already."""
+        now = self._spent_ns()
+        if self._timer is None and now < self._end_ns:
+            self._share_end_ns = now + SHARE_NS
+            if not work():
+                return
+        self._waiting.append(work)
+        self._await_next()
+
+    def _await_next(self) -> None:
+        if self._timer is None:
+            # Not call_soon: a simulated processor has to get round to it.
+            self._timer = asyncio.get_running_loop().call_later(0, self._next)
+
+    def _next(self) -> None:
+        """Begin a slice with those that wait; who has work left goes to the end."""
+        now = self._spent_ns()
+        self._end_ns = now + SLICE_NS
+        try:
+            for _ in range(len(self._waiting)):
+                self._share_end_ns = now + SHARE_NS
+                work = self._waiting.popleft()
+                if work():
+                    self._waiting.append(work)
+                now = self._spent_ns()
+                if now >= self._end_ns:
+                    break
+        finally:
+            self._timer = None
+            if self._waiting:
+                self._await_next()
+
 
 REQUEST_BYTES_MAX = 1 << 30  # of requests that are not executed, as client-query-buffer-limit
 BEHIND_BYTES_MAX = 16 << 20  # of requests that wait for something other than the client

@@ -22,10 +22,9 @@ from targets.engine.datatypes import keys, lists
 from targets.engine.protocol import Blocked, Context, Outcome
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.node.admission import TRYAGAIN
-from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.blocking import Blocking, Waits
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
-from targets.memorydb_py.node.waits import Waits
 from targets.servers.transactions import Transactions
 from tests.support.scripted import fault, operation
 

@@ -9,10 +9,10 @@ from typing import Protocol, runtime_checkable
 
 from targets.engine.protocol import Digestible, Engine, Movable, PlainEngine
 from targets.memorydb_py import entries
+from targets.memorydb_py.entries import Inapplicable, check
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.replay import Inapplicable, check
-from targets.memorydb_py.slots.hashing import slot_of
 from targets.memorydb_py.slots.moves import FLUSHES, Moves, among, concerning
+from targets.memorydb_py.slots.ownership import slot_of
 
 ERRORS = (Inapplicable, entries.Undecodable)  # of `replay`
 

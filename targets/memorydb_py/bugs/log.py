@@ -14,7 +14,7 @@ from targets.memorydb_py.log.messages import Propose, Record, Refusal, Vote
 from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.serving.feeds import Feed, Feeds
-from targets.memorydb_py.log.serving.proposals import Proposals
+from targets.memorydb_py.log.serving.requests import Proposals
 from targets.memorydb_py.log.session.requests import Requests
 from targets.memorydb_py.log.store import Store
 

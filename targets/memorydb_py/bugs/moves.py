@@ -16,8 +16,8 @@ from targets.memorydb_py.node.moving.exports import Exports
 from targets.memorydb_py.node.moving.imports import Imports
 from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.slots.hashing import slot_of
 from targets.memorydb_py.slots.moves import Incoming, Moves, concerning
+from targets.memorydb_py.slots.ownership import slot_of
 
 AGAIN = 1  # entries
 LONGER_S = 0.5

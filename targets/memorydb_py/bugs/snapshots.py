@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from targets.bugs import Bugs, Hit, Right
 from targets.engine.python import PythonEngine
+from targets.memorydb_py.entries import checksum
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.follower import Follower
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.replay import checksum
 from targets.memorydb_py.snapshots.snapshot import Snapshot, assemble, name_of
 from targets.memorydb_py.snapshots.snapshotter import Copy
 

@@ -11,9 +11,8 @@ from targets.memorydb_py.log.interface import FIRST, Batch, Id, NodeInfo
 from targets.memorydb_py.log.messages import Hello, ReportAt, Trim
 from targets.memorydb_py.log.session.azs import Az
 from targets.memorydb_py.log.session.connections import Connections
-from targets.memorydb_py.log.session.directory import NodeDirectory
 from targets.memorydb_py.log.session.following import Following
-from targets.memorydb_py.log.session.positions import NodePositions
+from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import Requests
 
 

@@ -12,10 +12,8 @@ from collections.abc import Callable, Sequence
 from harness.host import Host
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
 from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS, Acceptor
-from targets.memorydb_py.log.raft.commit import CommitIndex
 from targets.memorydb_py.log.raft.leader import Leader
-from targets.memorydb_py.log.raft.membership import Membership
-from targets.memorydb_py.log.raft.peers import Peers, Reply
+from targets.memorydb_py.log.raft.membership import CommitIndex, Membership, Peers, Reply
 from targets.memorydb_py.log.raft.replication import Replication
 from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.store import Store

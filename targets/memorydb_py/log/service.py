@@ -39,10 +39,8 @@ from targets.memorydb_py.log.messages import (
 )
 from targets.memorydb_py.log.replica import Replica
 from targets.memorydb_py.log.serving.feeds import Feeds
-from targets.memorydb_py.log.serving.positions import Reports
-from targets.memorydb_py.log.serving.proposals import Proposals
-from targets.memorydb_py.log.serving.registry import Registry
-from targets.memorydb_py.log.serving.tails import Tails
+from targets.memorydb_py.log.serving.peers import Registry, Reports
+from targets.memorydb_py.log.serving.requests import Proposals, Tails
 from targets.memorydb_py.log.share import Share
 from targets.memorydb_py.log.storage.meta import Unreadable
 from targets.memorydb_py.log.store import Store

@@ -17,9 +17,9 @@ engine keeps no earlier values: it rebuilds everything from snapshot and log.
 | what a node consists of, and its requests | `node` |
 | whether a command may be executed here and now | `admission` |
 | how it is executed, and what its reply waits for | `execution`, `atomic` for EXEC, `tracker` |
-| clients that wait or listen | `blocking`, `waits`, `channels` |
+| clients that wait or listen | `blocking`, `channels` |
 | who the primary is | `shard` (roles), `election`, `lease` (until when it serves) |
-| what a primary appends, what a replica applies | `appends`, `follower`, `progress` |
+| what a primary appends, what a replica applies | `appends`, `follower` |
 | keys whose time to live has passed | `expiry` |
 | slots that move | `moving/` |
 | commands of the node itself, beside the engine's | `commands/` |

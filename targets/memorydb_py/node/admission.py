@@ -1,21 +1,23 @@
-"""Whether a command may be executed here and now.
+"""Admission control: whether this node may execute a command now.
 
-What refuses a command does so before the engine executes it, as clients take such an error to mean
-that nothing was done. Some commands only wait: while the log has much to take, while their slots
-are handed over, or until the lease outlasts them.
+A command is rejected before the engine executes it, because clients take such an error to mean that
+nothing was done. Some commands are only delayed: under backpressure from the log, during CLIENT
+PAUSE, while their slots are handed over, or until the lease outlasts them.
 
-The lease is checked when requests are handled: a process that was stopped for a while finds some in
-its buffers, and would answer them from data that its successor has changed.
+The lease is checked when requests are handled. A process that was paused finds requests in its
+buffers, and would otherwise reply from data that its successor has changed.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any, Protocol
+from dataclasses import replace
+from typing import Any, Final, Protocol
 
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
-from targets.engine.protocol import Engine, Estimating
+from targets.engine.protocol import Engine, Estimating, Scripted
 from targets.engine.table import FUNCTIONS, ONE, CommandSpec, find, unknown, wrong_number
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.channels import refused_to_listener
@@ -26,8 +28,90 @@ from targets.memorydb_py.node.lease import LONG_WORK
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.hashing import crosses_slots, slot_of
+from targets.memorydb_py.slots.ownership import crosses_slots, slot_of
 from targets.servers.statistics import Statistics
+
+# The commands that Amazon MemoryDB does not offer, for `--option restricted-commands=1`. They are
+# omitted from the node's command table, so every path treats them as unknown: requests, MULTI,
+# scripts, COMMAND and HELP.
+
+# https://docs.aws.amazon.com/memorydb/latest/devguide/restrictedcommands.html, which spells
+# ADDSLOTS and DELSLOTS without their last letter.
+RESTRICTED: Final = frozenset({
+    "ACL|DELUSER", "ACL|LOAD", "ACL|SAVE", "ACL|SETUSER", "BGREWRITEAOF", "BGSAVE",
+    "CLUSTER|ADDSLOTS", "CLUSTER|DELSLOTS", "CLUSTER|SETSLOT", "CONFIG", "DEBUG", "MIGRATE",
+    "MODULE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN", "SLAVEOF", "SYNC",
+})  # fmt: skip
+# The audit at the end of a run needs DEBUG DIGEST, so a restricted node offers it under this name.
+DIGEST: Final = "DATASET-DIGEST"
+
+
+def without_restricted(
+    commands: Mapping[bytes, CommandSpec[Any]],
+) -> dict[bytes, CommandSpec[Any]]:
+    """Return a command table without the restricted commands and their subcommands."""
+    allowed = {
+        name: spec
+        for name, spec in commands.items()
+        if RESTRICTED.isdisjoint((spec.name, spec.name.partition("|")[0]))
+    }
+    if (digest := commands.get(b"DEBUG|DIGEST")) is not None:
+        allowed[DIGEST.encode()] = replace(digest, name=DIGEST, arity=1)
+    return allowed
+
+
+# CLIENT PAUSE delays all commands of clients, or those that may write. The lease is still renewed.
+
+_WITH_EFFECTS = ("PUBLISH", "SPUBLISH", "PFCOUNT")  # although Redis does not call them writes
+
+
+class Pauses:
+    """`timer`: until the pause ends; None if there is none."""
+
+    def __init__(self, engine: Engine, table: Mapping[bytes, CommandSpec[Any]]) -> None:
+        self.timer: asyncio.TimerHandle | None = None
+        self._engine = engine
+        self._table = table
+        self._until = 0.0
+        self._all = False
+        self._held: dict[int, Connection] = {}
+
+    def begin(self, ms: int, *, of_all: bool) -> None:
+        """Begin a pause. Of two, the longer time and the stricter kind hold."""
+        loop = asyncio.get_running_loop()
+        if self.timer is not None:
+            self.timer.cancel()
+        self._until = max(self._until, loop.time() + ms / 1000)
+        self._all = self._all or of_all
+        self.timer = loop.call_later(self._until - loop.time(), self.end)
+
+    def end(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+        self.timer, self._until, self._all = None, 0.0, False
+        held, self._held = self._held, {}
+        for session in held.values():
+            session.unblock()
+
+    def forget(self, session: Connection) -> None:
+        self._held.pop(session.number, None)
+
+    def holds(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
+        """Return whether a command waits until the pause ends."""
+        commands = session.queued if spec.name == "EXEC" and session.queued else [command]
+        if self.timer is None or not (self._all or any(map(self._may_write, commands))):
+            return False
+        session.postpone(command)
+        self._held[session.number] = session
+        return True
+
+    def _may_write(self, command: Command) -> bool:
+        spec = find(self._table, command)
+        assert spec is not None, "only known commands get here"
+        if spec.nested:
+            return not isinstance(self._engine, Scripted) or self._engine.may_write(command)
+        return spec.write or spec.name in _WITH_EFFECTS
+
 
 CLUSTERDOWN = Error("CLUSTERDOWN The cluster is down")
 LOADING = Error("LOADING MemoryDB is loading the dataset in memory")

@@ -26,8 +26,7 @@ from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.interface import Batch, Id, Refused, TransactionLog
-from targets.memorydb_py.node.progress import Progress
-from targets.memorydb_py.node.tracker import Tracker
+from targets.memorydb_py.node.tracker import Progress, Tracker
 
 BATCH_BYTES_MAX = 4 << 20
 GATHER_S = 0.001  # with a batch in flight, how long later entries are gathered

@@ -1,13 +1,16 @@
-"""The subscriptions of a node's clients. A message is delivered when its entry of the log is
-committed, on the primary as on replicas; clients that are not connected then miss it."""
+"""Pub/sub: the subscriptions of a node's clients, and keyspace notifications.
+
+A message is delivered when its log entry is committed, on the primary as on replicas. Clients that
+are not connected at that time miss it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from harness.redis.resp import Error, Push
 from targets.engine.datatypes.keys import matches
-from targets.engine.protocol import Message
+from targets.engine.protocol import Event, Message
 from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection
 
@@ -88,3 +91,29 @@ class Channels:
                 if matches(channel, pattern):
                     for session in list(listeners.values()):
                         session.push(Push([b"pmessage", pattern, channel, text]))
+
+
+# Keyspace notifications, selected by the flags of `notify-keyspace-events`. Each node generates
+# them for its own subscribers: a primary when a write is committed, a replica when it applies the
+# write. A write that a failover loses is therefore never announced.
+
+ALL = "g$lshzxetd"  # what `A` stands for
+LETTERS = ALL + "nKEm"
+
+
+def normalized(letters: str) -> str:
+    """Return the letters as Redis tells them; raises ValueError for an unknown one."""
+    given = letters.replace("A", ALL)
+    if not set(given) <= set(LETTERS):
+        raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+    return "".join(letter for letter in LETTERS if letter in given).replace(ALL, "A")
+
+
+def messages_of(events: Iterable[Event], letters: str) -> list[Message]:
+    wanted, found = letters.replace("A", ALL), []
+    for kind, name, key in events:
+        if kind in wanted and "K" in wanted:
+            found.append(Message(False, b"__keyspace@0__:" + key, name))
+        if kind in wanted and "E" in wanted:
+            found.append(Message(False, b"__keyevent@0__:" + name, key))
+    return found

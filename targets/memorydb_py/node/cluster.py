@@ -21,8 +21,7 @@ from harness.host import Address
 from harness.redis.resp import Error
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.slots.hashing import SLOTS
-from targets.memorydb_py.slots.ownership import NEVER, Range, runs
+from targets.memorydb_py.slots.ownership import NEVER, SLOTS, Range, runs
 
 HANDED_OVER_S = 2.0  # most that clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")

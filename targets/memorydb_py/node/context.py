@@ -28,7 +28,7 @@ class NodeContext:
     reach them. `shard`: the name of the shard, and of its log. `slots`: those that the shard owns
     when its log begins. `objects`: the store of snapshots, or None. `usage`: returns the resource
     usage of the process, by default zeros. `checks_replies`: whether each reply is checked to wait
-    for what it shows, which takes time, see `shown`. `users`: the text of a file of them, see
+    for what it shows, which takes time, see `execution`. `users`: a user file's text, see
     `access`. `has_sockets`: its clients come by plain sockets of the system, which a native front
     can take over. `read_users`: returns that text again for ACL LOAD, or raises OSError.
     `is_exposed`: other machines reach the node, so its default user must need a password."""

@@ -15,8 +15,8 @@ from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, Refused, TransactionLog
 from targets.memorydb_py.node.lease import MS, SPARE_MS, WORK_MS_MAX
-from targets.memorydb_py.node.progress import Progress
 from targets.memorydb_py.node.settings import Settings
+from targets.memorydb_py.node.tracker import Progress
 
 JITTER_MS = 60
 TAIL_S = 1.0  # how long a campaign waits for the log

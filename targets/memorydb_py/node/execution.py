@@ -1,7 +1,7 @@
-"""How a command is executed: at once, while its reply waits until what it shows is committed.
+"""Command execution: a command runs at once, and its reply waits until its data are committed.
 
-`settle` decides what a reply waits for: of commands, transactions, woken clients and expired keys
-alike.
+`settle` decides what a reply waits for, for commands, transactions, unblocked clients and expired
+keys alike.
 """
 
 from __future__ import annotations
@@ -12,25 +12,46 @@ from typing import Any, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command
+from targets.engine.parsing import printable
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
 from targets.engine.table import CommandSpec
+from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.node.activity import Activity
 from targets.memorydb_py.node.admission import READONLY, Admission
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.caches import Caches
-from targets.memorydb_py.node.channels import Channels
+from targets.memorydb_py.node.channels import Channels, messages_of
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.moving.mover import Mover
 from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.node.notifications import messages_of
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.node.shown import check_shown
+from targets.memorydb_py.node.tracker import Tracker
 from targets.servers.later import Lane, Steps
 from targets.servers.statistics import Statistics
 from targets.servers.transactions import Transactions
+
+# An invariant, checked without the tracker: a reply waits for all the data that it reveals. The
+# tracker uses derived state because every command queries it. This check scans the uncommitted
+# entries instead, which is slow, so only simulated nodes run it.
+
+
+def check_shown(outcome: Outcome, position: int, tracker: Tracker) -> None:
+    """Raise `Broken` if the reply of an outcome would leave at a position before an entry that it
+    shows is committed."""
+    keys = {**outcome.reads, **outcome.writes}
+    for n, changed in tracker._pending:
+        if n <= position:
+            continue
+        shown = "the whole keyspace" if outcome.whole else None
+        shown = shown or next((printable(key) for key in changed if key in keys), None)
+        if shown is not None:
+            raise Broken(
+                f"a reply would expose an uncommitted write to {shown} (log entry {n}), because "
+                f"it waits only for entry {position} to commit"
+            )
 
 
 class Executing(Protocol):

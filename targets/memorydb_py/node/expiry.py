@@ -16,12 +16,11 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine
 from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import Admission
+from targets.memorydb_py.node.admission import Admission, Pauses
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
-from targets.memorydb_py.node.pauses import Pauses
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.sizes import elements

@@ -15,12 +15,11 @@ from harness.points import sometimes
 from targets.engine.protocol import Engine, Outcome, Restorable
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
+from targets.memorydb_py.entries import Inapplicable, check
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
 from targets.memorydb_py.node.election import Election
-from targets.memorydb_py.node.progress import Progress
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.tracker import Tracker
-from targets.memorydb_py.replay import Inapplicable, check
+from targets.memorydb_py.node.tracker import Progress, Tracker
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
 from targets.memorydb_py.snapshots.objects import ObjectStore

@@ -22,34 +22,28 @@ from targets.memorydb_py.log.interface import Directory, TransactionLog
 from targets.memorydb_py.node.access.guard import Guard
 from targets.memorydb_py.node.access.users import Users
 from targets.memorydb_py.node.activity import Activity
-from targets.memorydb_py.node.admission import CLUSTERDOWN, Admission
+from targets.memorydb_py.node.admission import CLUSTERDOWN, Admission, Pauses, without_restricted
 from targets.memorydb_py.node.atomic import Atomic
-from targets.memorydb_py.node.blocking import Blocking
+from targets.memorydb_py.node.blocking import Blocking, Waits
 from targets.memorydb_py.node.caches import Caches
-from targets.memorydb_py.node.channels import Channels
+from targets.memorydb_py.node.channels import Channels, messages_of
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.expiry import Expiry
-from targets.memorydb_py.node.fast_reads import FastReads
 from targets.memorydb_py.node.moving.mover import Mover
-from targets.memorydb_py.node.moving.news import News
-from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.node.notifications import messages_of
-from targets.memorydb_py.node.pauses import Pauses
-from targets.memorydb_py.node.restricted import without_restricted
+from targets.memorydb_py.node.moving.routing import News, Routing
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.node.shortcut import front_of
+from targets.memorydb_py.node.shortcut import FastReads, front_of
 from targets.memorydb_py.node.tracker import Tracker
-from targets.memorydb_py.node.waits import Waits
 from targets.servers.front import Front
 from targets.servers.later import Lane
+from targets.servers.session import Turns
 from targets.servers.statistics import Statistics
 from targets.servers.transactions import NOT_ALLOWED, Transactions, discarded
-from targets.servers.turns import Turns
 
 UNBLOCKED = Error(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"

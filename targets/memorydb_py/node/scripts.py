@@ -36,7 +36,7 @@ from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.hashing import slot_of
+from targets.memorydb_py.slots.ownership import slot_of
 from targets.servers.statistics import Statistics
 
 COMMANDS_A_PAUSE = 200  # that take as long as a script does between two pauses

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
 from targets.engine.version import REFERENCE, Version
-from targets.memorydb_py.node.notifications import normalized
+from targets.memorydb_py.node.channels import normalized
 from targets.servers.options import option
 from targets.servers.output_limits import DEFAULT, OutputLimit, output_limits, size_of
 

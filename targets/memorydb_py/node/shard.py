@@ -21,9 +21,8 @@ from targets.memorydb_py.node.appends import Appends
 from targets.memorydb_py.node.election import Election
 from targets.memorydb_py.node.follower import Follower, Follows
 from targets.memorydb_py.node.lease import Lease
-from targets.memorydb_py.node.progress import Progress
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.node.tracker import Tracker
+from targets.memorydb_py.node.tracker import Progress, Tracker
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, to_text
 from targets.memorydb_py.snapshots.objects import ObjectStore

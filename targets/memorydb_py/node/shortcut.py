@@ -1,13 +1,15 @@
-"""What a node does with the requests of its native front: the `Shortcut` of `servers.front`.
+"""A node's fast paths: GETs of strings, and the requests of the native front end.
 
-Brief commands on one key, each of a connection that rests, are admitted together, after all have
-arrived, and executed without their connections' turns and queues. `Execution.settle` says what a
-reply waits for, as of any other, and the front holds it. No simulated node has a front: tests
-compare the two on real processes.
+For the native front end (the `Shortcut` of `servers.front`), short single-key commands from idle
+connections are admitted as a batch, and executed without the scheduling and queues of their
+connections. `Execution.settle` decides what each reply waits for, as usual, and the front end holds
+the reply. Simulated nodes have no native front end, so tests compare the two paths on real
+processes.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from copy import copy
 from itertools import chain, groupby
@@ -25,10 +27,58 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
+from targets.memorydb_py.node.tracker import Tracker
 from targets.servers.front import AVAILABLE, REQUEST_BYTES, Front, Replies
 from targets.servers.later import Lane
-from targets.servers.session import UNCOUNTED_BYTES, Native
+from targets.servers.session import UNCOUNTED_BYTES, WRITE_BYTES, Native
 from targets.servers.statistics import Statistics
+
+AT_ONCE = 64  # GETs between two looks at the clock
+
+
+class FastReads:
+    """Answers GETs that need nothing but the engine and the tracker."""
+
+    def __init__(
+        self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
+    ) -> None:
+        self._spent_ns = host.spent_ns
+        self._strings = engine.strings() if isinstance(engine, PlainStrings) else None
+        self._tracker = tracker
+        self._statistics = statistics
+
+    def answer(self, session: Connection, todo: deque[Command]) -> int:
+        """Answer the GETs at the head of `todo` that read committed strings without a time to live,
+        or absent keys. Return their number."""
+        if self._strings is None or session.parked:
+            return 0
+        values, expiring = self._strings
+        out, dirty = session.out, self._tracker.dirty
+        done = misses = size = 0
+        began = self._spent_ns()
+        while todo and done < AT_ONCE and size < WRITE_BYTES:
+            command = todo[0]
+            if command[0] != b"GET" or len(command) != 2 or command[1] in dirty:
+                break
+            value = values.get(command[1])
+            if value is None:
+                out.append(encode(None, session.protocol))
+                misses += 1
+            elif type(value) is bytes and command[1] not in expiring:
+                out.append(b"$%d\r\n%s\r\n" % (len(value), value))
+                size += len(value)
+            else:
+                break
+            todo.popleft()
+            done += 1
+        if done:
+            session.last_command = "GET"
+            self._statistics.by_name["GET"].add(done, self._spent_ns() - began)
+        session.out_bytes += size
+        self._statistics.misses += misses
+        self._statistics.hits += done - misses
+        return done
+
 
 Request = tuple[Connection, Command, CommandSpec[Any], bool]  # whether it is a bare SET
 

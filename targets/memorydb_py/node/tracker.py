@@ -1,14 +1,46 @@
-"""Which keys have changes that are not committed yet: key-level hazards, as section 3.2 of the
-MemoryDB paper (SIGMOD 2024) calls them.
+"""A node's position in the log, and the tracker of keys with uncommitted changes.
 
-A key has the position of its last change. With a mere set of keys, the commit of a first change
-would free a key whose second one can still be lost.
+Section 3.2 of the MemoryDB paper (SIGMOD 2024) calls such keys key-level hazards. The tracker
+stores the position of each key's last change. With a plain set of keys, the commit of a first
+change would release a key whose second change can still be lost.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable
+
+from targets.memorydb_py.entries import checksum
+from targets.memorydb_py.log.interface import ZERO, Batch, Id
+
+
+class Progress:
+    """`epoch`, `n`: the last entry whose effects the engine has; on a primary also entries that are
+    not committed yet. `checksum`: of all batches so far. `generation`: grows with every change of
+    role and every rebuild of the data: what was asked before is void."""
+
+    def __init__(self) -> None:
+        self.epoch, self.n = ZERO
+        self.checksum = 0
+        self.generation = 0
+
+    @property
+    def id(self) -> Id:
+        return Id(self.epoch, self.n)
+
+    def begin(self, at: Id = ZERO, checksum: int = 0) -> None:
+        """Begin with the data of a snapshot, or with none."""
+        self.epoch, self.n = at
+        self.checksum = checksum
+
+    def cover(self, batch: Batch) -> None:
+        """Add a batch to the checksum, whose effects are there already."""
+        self.checksum = checksum(batch, self.checksum)
+
+    def add(self, batch: Batch) -> None:
+        """The effects of a batch are there now."""
+        self.cover(batch)
+        self.epoch, self.n = batch.id
 
 
 class Tracker:

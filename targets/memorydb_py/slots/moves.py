@@ -22,9 +22,15 @@ from targets.engine.serialization.rdb import Malformed
 from targets.engine.serialization.rdb_file import assemble
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py import entries
-from targets.memorydb_py.replay import Inapplicable, check
-from targets.memorydb_py.slots.hashing import slot_of
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, from_text, to_text
+from targets.memorydb_py.entries import Inapplicable, check
+from targets.memorydb_py.slots.ownership import (
+    EVERY_SLOT,
+    Ownership,
+    Range,
+    from_text,
+    slot_of,
+    to_text,
+)
 
 _state = msgspec.msgpack.Decoder(
     tuple[

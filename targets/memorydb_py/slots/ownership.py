@@ -1,4 +1,4 @@
-"""The slots that a shard owns, as its log says."""
+"""Hash slots, as in Redis Cluster, and the slots that a shard owns according to its log."""
 
 from __future__ import annotations
 
@@ -6,7 +6,21 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeVar
 
-from targets.memorydb_py.slots.hashing import SLOTS
+from redis.crc import key_slot
+
+SLOTS = 16384
+
+
+def slot_of(key: bytes) -> int:
+    """Return the slot, 0 to 16383, of a key: of its text between the first braces, if any."""
+    return int(key_slot(key))
+
+
+def crosses_slots(keys: Sequence[bytes]) -> bool:
+    """Return whether keys are in several slots."""
+    slot = slot_of(keys[0])
+    return any(slot_of(key) != slot for key in keys)
+
 
 T = TypeVar("T")
 Range = tuple[int, int, int]  # the first and the last slot, and how often they have moved

@@ -17,8 +17,8 @@ from harness.points import sometimes
 from targets.engine.protocol import Engine, PlainEngine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
+from targets.memorydb_py.entries import Inapplicable, check, checksum
 from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
-from targets.memorydb_py.replay import Inapplicable, check, checksum
 from targets.memorydb_py.slots.moves import Moves
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, from_text
 from targets.memorydb_py.snapshots.objects import ObjectsOf, ObjectStore

@@ -1,27 +1,71 @@
-"""Slots that move between the shards of a cluster, in either of the two ways.
+"""Slot migration between the shards of a cluster: key by key, or atomically.
 
-The classic way is in the order that the documentation of CLUSTER SETSLOT gives: the target imports,
-the source migrates, keys are sent, and then the target is the first to be told that it owns the
-slot. With the source first, the two would send clients to each other until the target hears of it,
-and if it crashes before that, the slot has no owner (redis 7116).
+Key-by-key migration follows the documentation of CLUSTER SETSLOT: the target imports, the source
+migrates, keys are sent, and then the slot is assigned on the target first. With the source first,
+the two would redirect clients to each other until the target learns of the change, and if it
+crashes before that, the slot has no owner (redis 7116).
 
-Before the first and the last step both primaries must find each other serving: a slot that is given
-to one that is cut off, and replaced soon, belongs to nobody in the end.
+Before the first and the last step, each primary must see the other as serving: a slot that is
+assigned to a partitioned primary, which is soon replaced, ends up without an owner.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 import redis.exceptions as rx
 
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.redis.client import Credentials
-from targets.control import ControlPath
-from targets.replicated.cluster.atomic import AtomicMoves
+from targets.control import ControlPath, fields
 from targets.replicated.discovery import members
+
+# Atomic migration is done by the servers. In Valkey 9.0 and later the source starts it (`CLUSTER
+# MIGRATESLOTS`). In Redis 8.4 and later the target does (`CLUSTER MIGRATION IMPORT`), and retries
+# until it is done or cancelled, so a failed import is still in progress. Replies are parsed
+# according to Redis' documentation and its `cluster_asm.c`.
+
+_ENDED = frozenset({"success", "failed", "canceled", "cancelled", "completed"})
+
+
+class AtomicMoves:
+    """Begins such moves, and tells which are under way."""
+
+    def __init__(self, control: ControlPath) -> None:
+        self._control = control
+        self._imports: bool | None = None  # whether new owners fetch slots; None: not known yet
+
+    async def begin(self, first: int, last: int, source: str, target: tuple[str, str]) -> None:
+        """Begin to move slots from a node to another one, (node, id). Raises
+        `EnvironmentFailed`."""
+        node, id = target
+        if self._imports is None:
+            info = fields(await self._control.ask(node, "INFO", "server"))
+            self._imports = "valkey_version" not in info
+        if self._imports:
+            await self._control.ask(node, "CLUSTER", "MIGRATION", "IMPORT", first, last)
+        else:
+            slots = "SLOTSRANGE", first, last
+            await self._control.ask(source, "CLUSTER", "MIGRATESLOTS", *slots, "NODE", id)
+
+    async def under_way(self, node: str) -> list[str]:
+        """Return, in words, the moves that a primary takes part in. Raises `EnvironmentFailed`."""
+        if self._imports is None:
+            return []
+        how = ("MIGRATION", "STATUS", "ALL") if self._imports else ("GETSLOTMIGRATIONS",)
+        jobs = await self._control.ask(node, "CLUSTER", *how)
+        found = [dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
+        return [f"{its.get('slot_ranges') or its.get('slots')} at {node}"
+                for its in found if not _has_ended(its)]  # fmt: skip
+
+
+def _has_ended(its: Mapping[str, Any]) -> bool:
+    again = its["state"] == "failed" and its.get("operation") == "import"
+    return its["state"] in _ENDED and not again
+
 
 SLOTS_AT_ONCE, LANES, KEYS_AT_ONCE, MIGRATE_MS = 500, 10, 100, 2000
 SLOTS_FIRST = 50  # so that clients meet a move soon, also on a machine that takes seconds for 500

@@ -11,7 +11,7 @@ from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.slots.hashing import slot_of
+from targets.memorydb_py.slots.ownership import slot_of
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import CLOSED, QUIET, SHORT, Shards, Talk
 

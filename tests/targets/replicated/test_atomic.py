@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from targets.control import ControlPath
-from targets.replicated.cluster.atomic import AtomicMoves
+from targets.replicated.cluster.moves import AtomicMoves
 
 NEW, OLD = "import", "migrate"  # what a move is called at its new and at its old owner
 

@@ -9,7 +9,7 @@ import pytest
 
 from harness.errors import EnvironmentFailed
 from targets.control import ControlPath
-from targets.replicated.durability import ask_settings, weakness, weakness_of_nodes
+from targets.replicated.promises import ask_settings, weakness, weakness_of_nodes
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.control import ControlPath
-from targets.replicated.evictions import Evictions
+from targets.replicated.vanilla import Evictions
 
 
 class Servers:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from targets.replicated.lineage import Claim, Lineage
-from targets.replicated.replication_state import lag_bytes
+from targets.replicated.replication_state import Claim, Lineage, lag_bytes
 
 
 def claim(node: str, id: str, second_id: str = "0", offset: int = 100) -> Claim:

@@ -9,8 +9,8 @@ import pytest
 
 from harness.host import Address
 from harness.inputs.credentials import Credentials
-from targets.replicated import listed
-from targets.replicated.listed import replicas_of, unlooked
+from targets.replicated import discovery
+from targets.replicated.discovery import replicas_of, unlooked
 from tests.conftest import server
 from tests.support.external_servers import Servers, addresses, ask
 from tests.test_runs import run
@@ -43,10 +43,10 @@ def test_replicas_of_replicas_are_found_and_none_twice(monkeypatch: pytest.Monke
         A: primary(B, C), B: replica(A, D, run="b"), local: replica(A, D, run="b"),
         D: replica(B, run="d"), C: replica(A, run="c", replid="of somebody else"),
     }  # fmt: skip
-    monkeypatch.setattr(listed, "_info", lambda address, credentials: said.get(address, {}))
-    assert listed.with_replicas([A], Credentials()) == [A, B, D]
-    assert listed.with_replicas([A, local], Credentials()) == [A, local, D]
-    assert listed.with_replicas([("10.0.0.7", 7)], Credentials()) == [("10.0.0.7", 7)]
+    monkeypatch.setattr(discovery, "_info", lambda address, credentials: said.get(address, {}))
+    assert discovery.with_replicas([A], Credentials()) == [A, B, D]
+    assert discovery.with_replicas([A, local], Credentials()) == [A, local, D]
+    assert discovery.with_replicas([("10.0.0.7", 7)], Credentials()) == [("10.0.0.7", 7)]
 
 
 def test_only_replicas_at_which_nobody_looks_are_told() -> None:

@@ -11,9 +11,8 @@ import pytest
 
 from harness.redis.resp import Simple, pack
 from targets.servers.front import AVAILABLE, Front
-from targets.servers.session import Session
+from targets.servers.session import SLICE_NS, Session, Turns
 from targets.servers.statistics import Statistics
-from targets.servers.turns import SLICE_NS, Turns
 from tests.support.conditions import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(not AVAILABLE, reason="only Linux has a front")

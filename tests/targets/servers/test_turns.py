@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from targets.servers.turns import SHARE_NS, SLICE_NS, Turns
+from targets.servers.session import SHARE_NS, SLICE_NS, Turns
 
 
 class Workers:

@@ -12,8 +12,7 @@ from typing import NamedTuple
 from harness.points import sometimes
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase
-from targets.memorydb_py.log.raft.commit import CommitIndex
-from targets.memorydb_py.log.raft.peers import Reply
+from targets.memorydb_py.log.raft.membership import CommitIndex, Reply
 from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.store import Store
 

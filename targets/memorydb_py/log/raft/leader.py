@@ -15,8 +15,7 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, NOOP, AppendReply, Record
-from targets.memorydb_py.log.raft.commit import CommitIndex
-from targets.memorydb_py.log.raft.membership import Membership
+from targets.memorydb_py.log.raft.membership import CommitIndex, Membership
 from targets.memorydb_py.log.raft.replication import (
     BIG_BYTES,
     UNKNOWN_INCARNATION,

@@ -17,8 +17,7 @@ from collections.abc import Iterable
 from harness.points import sometimes
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
 from targets.memorydb_py.log.raft.acceptor import PATIENCE_MS
-from targets.memorydb_py.log.raft.commit import CommitIndex
-from targets.memorydb_py.log.raft.peers import Peers
+from targets.memorydb_py.log.raft.membership import CommitIndex, Peers
 from targets.memorydb_py.log.raft.terms import Terms
 from targets.memorydb_py.log.store import Store
 

@@ -19,8 +19,7 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py.invariants import Broken
 from targets.memorydb_py.log.messages import Vote, VoteReply
-from targets.memorydb_py.log.raft.membership import Membership
-from targets.memorydb_py.log.raft.peers import Peers, Reply
+from targets.memorydb_py.log.raft.membership import Membership, Peers, Reply
 from targets.memorydb_py.log.store import Store
 
 ELECTION_TIMEOUT_S = 0.1  # of the first AZ; a step longer for each next one

@@ -1,3 +1,5 @@
-"""What an AZ does for nodes, each with its answers: `proposals`, `tails`, `feeds` of entries, and
-what nodes hear about each other, `positions` and the `registry`. `targets.memorydb_py.log.service`
-has their connections."""
+"""The services that an AZ offers to nodes; `targets.memorydb_py.log.service` has the connections.
+
+`requests` has appends and reads of the tail, `feeds` streams committed entries, and `peers` relays
+information between nodes.
+"""

@@ -7,7 +7,7 @@ there is room, so a slow one costs no memory.
 from __future__ import annotations
 
 from targets.memorydb_py.log.messages import ENTRIES, Entries, Follow, Record, Trimmed
-from targets.memorydb_py.log.raft.commit import CommitIndex
+from targets.memorydb_py.log.raft.membership import CommitIndex
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
 

@@ -25,9 +25,8 @@ from targets.memorydb_py.log.messages import (
 )
 from targets.memorydb_py.log.service import SILENCE_S
 from targets.memorydb_py.log.session.azs import Az
-from targets.memorydb_py.log.session.directory import NodeDirectory
 from targets.memorydb_py.log.session.following import Following
-from targets.memorydb_py.log.session.positions import NodePositions
+from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import Requests
 from targets.memorydb_py.log.wire import Connection, keep_connected
 

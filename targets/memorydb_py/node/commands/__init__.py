@@ -1,8 +1,8 @@
 """The node's own commands, in addition to the engine's.
 
-`connection` has AUTH, HELLO and other commands of a connection, `transactions` MULTI and WATCH,
-`replication` WAIT, ROLE and FAILOVER, `observation` SLOWLOG, LATENCY and MONITOR, `server` small
-ones; the other modules are named after their commands.
+`connection` has AUTH, HELLO, MULTI and WATCH; `replication` has WAIT, ROLE and FAILOVER;
+`observation` has SLOWLOG, LATENCY and MONITOR; `server` has MEMORY and minor commands. The other
+modules are named after their commands.
 """
 
 from __future__ import annotations
@@ -20,21 +20,18 @@ from targets.memorydb_py.node.commands import (
     connection,
     debugging,
     information,
-    memory,
     migration,
     observation,
     replication,
     server,
     subscriptions,
     tracking,
-    transactions,
     valkey,
 )
 from targets.memorydb_py.node.commands.table import Commands
 
 _MODULES = (
     connection,
-    transactions,
     replication,
     clients,
     cluster,
@@ -46,7 +43,6 @@ _MODULES = (
     subscriptions,
     acl,
     observation,
-    memory,
     server,
     tracking,
 )

@@ -13,7 +13,7 @@ from targets.engine.parsing import integer
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.hashing import SLOTS, slot_of
+from targets.memorydb_py.slots.ownership import SLOTS, slot_of
 
 COMMANDS: Commands = Commands()
 

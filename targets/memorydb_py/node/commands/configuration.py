@@ -9,10 +9,10 @@ from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.datatypes.keys import matches
 from targets.engine.encodings import Encodings
 from targets.engine.parsing import integer, printable
+from targets.memorydb_py.node.channels import normalized
 from targets.memorydb_py.node.commands.table import Commands, add_container, replying
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.node.notifications import normalized
 from targets.memorydb_py.node.settings import Settings
 from targets.servers.output_limits import output_limits, shown
 

@@ -10,8 +10,8 @@ from targets.memorydb_py.node.commands.cluster import leader_of, node_id, subcom
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.hashing import SLOTS
 from targets.memorydb_py.slots.moves import among
+from targets.memorydb_py.slots.ownership import SLOTS
 
 COMMANDS: Commands = Commands()
 

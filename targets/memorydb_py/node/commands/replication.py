@@ -6,10 +6,10 @@ from functools import lru_cache
 
 from harness.redis.resp import OK, BadSyntax, Command, Encoded, Error, encode
 from targets.engine.parsing import integer
+from targets.memorydb_py.node.blocking import Reply
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.node.waits import Reply
 
 COMMANDS: Commands = Commands()
 

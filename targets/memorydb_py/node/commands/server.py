@@ -1,8 +1,10 @@
-"""Small commands about the server, which tools ask."""
+"""MEMORY and the minor server commands that tools send. MEMORY USAGE belongs to the engine."""
 
 from __future__ import annotations
 
-from harness.redis.resp import OK, Command, Error, Simple
+from typing import Any
+
+from harness.redis.resp import OK, Command, Double, Error, Map, Simple
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
 from targets.memorydb_py.node.commands.information import VERSION, compatible
@@ -11,6 +13,49 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
 COMMANDS: Commands = Commands()
+
+
+@COMMANDS.command("MEMORY|STATS", 2)
+def _stats(node: Node, session: Connection, command: Command) -> None:
+    """Return the memory of the process; that of the data is what it has taken since its start."""
+    usage, keys = node.context.usage(), len(node.engine.keys)
+    clients = sum(each.unsent_bytes + each.unexecuted_bytes for each in node.sessions.values())
+    data = max(0, usage.memory - node.first_memory - clients)
+    fields: dict[str, Any] = {
+        "peak.allocated": usage.memory_peak,
+        "total.allocated": usage.memory,
+        "startup.allocated": node.first_memory,
+        "clients.normal": clients,
+        "overhead.total": usage.memory - data,
+        "keys.count": keys,
+        "keys.bytes-per-key": data // keys if keys else 0,
+        "dataset.bytes": data,
+        "dataset.percentage": Double(100 * data / max(1, usage.memory - node.first_memory)),
+        "peak.percentage": Double(100 * usage.memory / max(1, usage.memory_peak)),
+        "db.0": Map([(b"keys", keys), (b"expires", node.engine.keys.expiring)]),
+    }
+    session.reply(Map((name.encode(), value) for name, value in fields.items()))
+
+
+@COMMANDS.command("MEMORY|DOCTOR", 2)
+def _doctor(node: Node, session: Connection, command: Command) -> None:
+    """Return the memory of the process in words."""
+    usage = node.context.usage()
+    session.reply(
+        b"The node has %d MB, and had %d at most.\n" % (usage.memory >> 20, usage.memory_peak >> 20)
+    )
+
+
+@COMMANDS.command("MEMORY|MALLOC-STATS", 2)
+def _malloc_stats(node: Node, session: Connection, command: Command) -> None:
+    """Return what Redis says without jemalloc."""
+    session.reply(b"Stats not supported for the current allocator")
+
+
+@COMMANDS.command("MEMORY|PURGE", 2)
+def _purge(node: Node, session: Connection, command: Command) -> None:
+    """Do nothing, as Redis without jemalloc."""
+    session.reply(OK)
 
 
 @COMMANDS.command("LASTSAVE", 1, "loading stale fast")

@@ -12,7 +12,7 @@ from targets.memorydb_py.node.channels import Listeners
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.hashing import crosses_slots, slot_of
+from targets.memorydb_py.slots.ownership import crosses_slots, slot_of
 
 COMMANDS: Commands = Commands()
 

@@ -7,6 +7,6 @@ places, clients are sent from one to the other (ASK), and a command on keys in b
 two.
 
 `mover` begins and continues moves, `exports` is the side of the source, `imports` that of the
-target, `work` what both need. `routing` says which keys this node answers for meanwhile, and `news`
-tells other nodes of this one.
+target, and `jobs` has what both need. `routing` decides which keys this node serves meanwhile, and
+announces its slots to other nodes.
 """

@@ -27,16 +27,13 @@ from targets.memorydb_py.node.caches import Caches
 from targets.memorydb_py.node.cluster import HANDED_OVER_S, Cluster
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.lease import LONG_WORK
-from targets.memorydb_py.node.moving.jobs import Job, Jobs, State
-from targets.memorydb_py.node.moving.news import News
-from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.node.moving.work import Work
+from targets.memorydb_py.node.moving.jobs import Job, Jobs, State, Work
+from targets.memorydb_py.node.moving.routing import News, Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.sizes import elements
-from targets.memorydb_py.slots.hashing import slot_of
 from targets.memorydb_py.slots.moves import Outgoing, among, concerning
-from targets.memorydb_py.slots.ownership import Range, to_text
+from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
 
 KNOWS_MOVES = 3  # the first engine version that does
 LOOK_S = 0.02

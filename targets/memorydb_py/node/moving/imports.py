@@ -13,10 +13,8 @@ from targets.engine.protocol import Engine
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, TransactionLog
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.moving.jobs import Jobs
-from targets.memorydb_py.node.moving.news import News
-from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.node.moving.work import Work
+from targets.memorydb_py.node.moving.jobs import Jobs, Work
+from targets.memorydb_py.node.moving.routing import News, Routing
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.moves import Incoming, concerning
 

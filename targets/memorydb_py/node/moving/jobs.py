@@ -1,12 +1,23 @@
-"""The moves of slots that a node has worked at, as CLUSTER GETSLOTMIGRATIONS tells them."""
+"""Slot migration jobs: their status, and the helpers that source and target share.
+
+CLUSTER GETSLOTMIGRATIONS reports the status. The helpers run tasks, append log entries, and reserve
+time for big keys.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal, Protocol
 
+from harness.host import Host
 from harness.points import sometimes
+from targets.memorydb_py import entries
+from targets.memorydb_py.entries import Inapplicable
+from targets.memorydb_py.node.cluster import Cluster
+from targets.memorydb_py.node.lease import LONG_WORK
+from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
 
 KEPT = 20  # that have ended
@@ -63,3 +74,89 @@ class Jobs:
             if job.state not in ENDED:
                 sometimes("a primary was demoted while slots moved")
                 self.tell(job, "failed", "another node goes on, or aborts")
+
+
+AGAIN_S = 1.0  # after an entry of the other shard that can't be applied
+
+
+class Working(Protocol):
+    """A node, as `Work` uses it; see there."""
+
+    host: Host
+    shard: Shard
+    cluster: Cluster
+    committed: int
+
+    def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
+
+
+class Work:
+    """The moves that this node works at, as the primary."""
+
+    def __init__(self, node: Working) -> None:
+        self._node = node
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by move
+
+    def __contains__(self, move: str) -> bool:
+        return move in self._tasks
+
+    def start(self, move: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def whole() -> None:  # a task may be cancelled before it begins
+            try:
+                await work()
+            except (entries.Undecodable, Inapplicable) as e:  # in the log of the other shard
+                self._node.host.log(f"slots: the move {move} can't go on: {e}")
+                await asyncio.sleep(AGAIN_S)
+            self._tasks.pop(move, None)
+
+        self._tasks[move] = asyncio.get_running_loop().create_task(whole())
+
+    def cancel(self, move: str) -> None:
+        self._tasks.pop(move).cancel()
+
+    def cancel_all(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+        self._tasks.clear()
+
+    def note(self, entry: entries.Moving) -> int:
+        """Append an entry and apply it; return its position."""
+        n = self.append(entry)
+        self._node.shard.moves.apply(n, entry)
+        return n
+
+    def append(self, entry: entries.Moving) -> int:
+        """Append an entry, to be applied when it is committed; return its position."""
+        return self._node.shard.appends.note(entry)
+
+    async def committed(self, n: int) -> None:
+        """Wait until entry n is committed. If it never is, the node is demoted."""
+        if self._node.committed < n:
+            done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._node.wait_for(n, lambda _: None if done.done() else done.set_result(None))
+            await done
+
+    async def wait_for_log(self) -> None:
+        """Wait once, if the log has much to take: clients may fill it again at once."""
+        appends = self._node.shard.appends
+        if appends.is_full:
+            room = asyncio.Event()
+            appends.when_room(room.set)
+            await room.wait()
+
+    async def prepare_for(self, size: int) -> None:
+        """Wait for a lease that outlasts work on so many elements, if that holds the event loop for
+        long."""
+        renewed = asyncio.Event()
+        while size >= LONG_WORK and not self._node.shard.lease.outlasts(size, renewed.set):
+            await renewed.wait()
+            renewed.clear()
+
+    async def wait_for_owner(self, slots: Sequence[Range], within_s: float) -> bool:
+        """Wait until another shard says that it owns some slots; return whether it does."""
+        deadline = asyncio.get_running_loop().time() + within_s
+        while not self._node.cluster.have_moved(slots):
+            if asyncio.get_running_loop().time() > deadline:
+                return False
+            await asyncio.sleep(0.001)
+        return True

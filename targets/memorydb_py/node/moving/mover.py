@@ -15,10 +15,8 @@ from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.moving.exports import LOOK_S, Exporting, Exports
 from targets.memorydb_py.node.moving.imports import Importing, Imports
-from targets.memorydb_py.node.moving.jobs import Jobs
-from targets.memorydb_py.node.moving.news import News
-from targets.memorydb_py.node.moving.routing import Routing
-from targets.memorydb_py.node.moving.work import Work
+from targets.memorydb_py.node.moving.jobs import Jobs, Work
+from targets.memorydb_py.node.moving.routing import News, Routing
 from targets.memorydb_py.node.scripts import Scripts
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range, from_text

@@ -1,23 +1,29 @@
-"""For which keys a node answers: clients of others are sent elsewhere, or wait while slots are
-handed over."""
+"""Slot routing: which keys a node serves, and what it announces to other nodes.
+
+Commands on other keys are redirected, or wait while their slots are handed over. Nodes announce the
+primary of their shard, its slots, and the slots that it is migrating.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import sys
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Protocol
 
+from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
 from targets.engine.table import CommandSpec, find
+from targets.memorydb_py.log.interface import Directory, NodeInfo
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.channels import Channels
 from targets.memorydb_py.node.cluster import Cluster
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
+from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.hashing import slot_of
 from targets.memorydb_py.slots.moves import FLUSHES, among
-from targets.memorydb_py.slots.ownership import Range
+from targets.memorydb_py.slots.ownership import Range, slot_of, to_text
 from targets.servers.transactions import Transactions
 
 
@@ -143,3 +149,57 @@ class Routing:
         """Return whether the slot of a key belongs to another shard, and to which is known."""
         slot = slot_of(key)
         return not self._shard.slots.owns(slot) and self._cluster.owner_of(slot) is not None
+
+
+class Telling(Protocol):
+    """A node, as `News` uses it; see there."""
+
+    host: Host
+    settings: Settings
+    context: NodeContext
+    shard: Shard
+    cluster: Cluster
+    routing: Routing
+    committed: int
+
+
+class News:
+    """Tells other nodes of this one, and hears of them."""
+
+    def __init__(self, node: Telling, directory: Directory | None) -> None:
+        """`directory`: passes on what nodes tell; None if nothing does."""
+        self._node = node
+        self._directory = directory
+
+    def learned(self) -> None:
+        """The primary or the slots of this shard have changed: tell the others."""
+        info = self.info()
+        self._node.cluster.hear([info])
+        if self._directory is not None:
+            self._directory.tell(info)
+        self._node.routing.settle()
+
+    def heard(self, nodes: Sequence[NodeInfo], connected: Collection[str]) -> None:
+        """Other nodes have told about themselves; `connected`: all that are."""
+        self._node.cluster.hear(nodes, connected)
+        self._node.routing.settle()
+
+    def info(self) -> NodeInfo:
+        """Return what this node tells the others of itself and its shard."""
+        node, shard = self._node, self._node.shard
+        name = node.host.name
+        host, port = node.cluster.addresses.get(name, ("", 0))
+        election, serves = shard.election, shard.serves()
+        leader = election.leader if serves or election.knows_leader else None
+        # One that is not committed may never be, and then it has no end in the log either.
+        known = node.committed if shard.role == "primary" else sys.maxsize
+        exports = [
+            (move, out.target, to_text(out.slots), out.began)
+            for move, out in shard.moves.outgoing.items()
+            if not out.committed and out.began <= known
+        ]
+        version = node.settings.engine_version if serves else None
+        return NodeInfo(
+            name, node.context.shard, host, port, *shard.progress.id, leader, shard.slots.ranges,
+            exports, version,
+        )  # fmt: skip

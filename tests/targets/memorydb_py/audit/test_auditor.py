@@ -21,11 +21,10 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.audit import auditor
 from targets.memorydb_py.audit.auditor import AuditedLog
-from targets.memorydb_py.audit.differences import Differences, Held, held_in
-from targets.memorydb_py.audit.nodes import NodeData
+from targets.memorydb_py.audit.differences import Differences, Held, NodeData, held_in
 from targets.memorydb_py.audit.reconstruction import replay
+from targets.memorydb_py.entries import check
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.replay import check
 from targets.memorydb_py.snapshots.snapshot import assemble, name_of
 from targets.memorydb_py.target import MemoryDB
 from tests.extensions.memory_log import Service

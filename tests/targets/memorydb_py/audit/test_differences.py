@@ -9,7 +9,7 @@ import pytest
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.audit.differences import SHOWN, Differences, contrasted, held_in
-from targets.memorydb_py.replay import check
+from targets.memorydb_py.entries import check
 from tests.support.command_shapes import Shapes
 from tests.support.exploration import seeds
 

@@ -9,9 +9,9 @@ import pytest
 from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.audit.reconstruction import Replayed, changed_by_moves, replay
+from targets.memorydb_py.entries import check
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.replay import check
-from targets.memorydb_py.slots.hashing import slot_of
+from targets.memorydb_py.slots.ownership import slot_of
 
 
 def replayed(log: Sequence[Batch]) -> Replayed:

@@ -9,7 +9,7 @@ import pytest
 
 import harness
 from harness.redis.bench import servers
-from targets.memorydb_py.node.restricted import DIGEST, RESTRICTED
+from targets.memorydb_py.node.admission import DIGEST, RESTRICTED
 from tests.support.exploration import soak
 from tests.support.live import Redis, redis_server
 from tests.targets.memorydb_py.shards import CLOSED, LONG, SHORT, Shards

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from targets.memorydb_py.slots.hashing import SLOTS
+from targets.memorydb_py.slots.ownership import SLOTS
 from tests.targets.memorydb_py.clusters import Cluster, keys_in
 from tests.targets.memorydb_py.shards import QUIET
 

@@ -5,8 +5,14 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from targets.memorydb_py.slots.hashing import SLOTS
-from targets.memorydb_py.slots.ownership import EVERY_SLOT, Ownership, Range, from_text, to_text
+from targets.memorydb_py.slots.ownership import (
+    EVERY_SLOT,
+    SLOTS,
+    Ownership,
+    Range,
+    from_text,
+    to_text,
+)
 from tests.support.exploration import amount
 
 EDGES = [0, 1, 5460, 5461, SLOTS - 2, SLOTS - 1]

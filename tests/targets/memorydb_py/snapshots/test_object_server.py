@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from harness.host import RealHost
-from targets.memorydb_py.snapshots.object_server import RemoteStore, serve_objects
+from targets.memorydb_py.snapshots.objects import RemoteStore, serve_objects
 
 
 class Objects(dict):

@@ -13,10 +13,10 @@ from targets.engine.python import PythonEngine
 from targets.engine.serialization.rdb import Malformed, crc64
 from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py import entries
+from targets.memorydb_py.entries import check, checksum
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.node.settings import ENGINE_VERSION
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.replay import check, checksum
 from targets.memorydb_py.snapshots import snapshot
 from targets.memorydb_py.snapshots.snapshot import Snapshot, name_of, position_of
 from tests.support.command_shapes import Shapes

@@ -1,11 +1,4 @@
-"""The conditional append, by which the database elects its primaries: an entry names the one that
-it must follow. Two cases would go wrong if the leader just compared that with the end of its log:
-
-- The leader has an entry there that is not committed, and may never be. A writer that is refused
-  gives up its role, for an entry that is truncated after the next election. So it is refused when
-  the entry that it contradicts is committed, and not before.
-- The entry is there because the same append came earlier, and its acknowledgement was lost with the
-  leader or the connection. It is compared whole, and acknowledged again."""
+"""The requests that the leader of a log serves: conditional appends, and reads of the tail."""
 
 from __future__ import annotations
 
@@ -14,10 +7,19 @@ from typing import NamedTuple
 
 from harness.points import sometimes
 from targets.memorydb_py.log.interface import Batch, Id
-from targets.memorydb_py.log.messages import ENTRIES, Committed, Gap, Propose, Refusal
+from targets.memorydb_py.log.messages import ENTRIES, Committed, Gap, Propose, Refusal, Tail
 from targets.memorydb_py.log.replica import Replica
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
+
+# The conditional append, by which the database elects its primaries: an entry names the one that it
+# must follow. Two cases would go wrong if the leader just compared that with the end of its log:
+#
+# - The leader has an entry there that is not committed, and may never be. A writer that is refused
+#   gives up its role, for an entry that is truncated after the next election. So it is refused when
+#   the entry that it contradicts is committed, and not before.
+# - The entry is there because the same append came earlier, and its acknowledgement was lost with
+#   the leader or the connection. It is compared whole, and acknowledged again.
 
 
 class Conflict(NamedTuple):
@@ -118,3 +120,51 @@ def may_follow(ask: Propose, epoch: int) -> bool:
     """Return whether a proposal may follow an entry of an epoch: it is of that epoch, or the
     first entry of its own."""
     return ask.epoch == epoch or ask.epoch == ask.first == ask.last
+
+
+# Linearizable reads of the log's tail (section 6.4 of the Raft dissertation). A leader may have
+# been deposed without knowing it. So it replies only when its commit index is complete, and another
+# AZ has acknowledged its leadership since the request arrived.
+
+
+class Question(NamedTuple):
+    """`round`: the round of appends that an AZ must answer, 0 if none has begun."""
+
+    round: int
+    number: int
+    connection: Connection
+
+
+class Tails:
+    """The questions for the tail that wait for an answer of this AZ, as the leader."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._questions: list[Question] = []
+
+    def ask(self, connection: Connection, number: int) -> None:
+        if self._replica.terms.leads:
+            leader = self._replica.leader
+            round = leader.ask_round() if leader.commit_is_complete else 0
+            self._questions.append(Question(round, number, connection))
+
+    def answer(self) -> None:
+        """Answer the questions that can be answered now."""
+        leader = self._replica.leader
+        if not self._questions or not leader.commit_is_complete:
+            return
+        round = leader.ask_round() if any(q.round == 0 for q in self._questions) else 0
+        waiting = []
+        for asked, number, connection in self._questions:
+            if asked and leader.confirmed(asked):
+                connection.send(Tail(number, *self._replica.commit.id))
+            else:
+                waiting.append(Question(asked or round, number, connection))
+        self._questions = waiting
+
+    def forget(self) -> None:
+        """Forget all questions: nodes ask the next leader."""
+        self._questions.clear()
+
+    def lost(self, connection: Connection) -> None:
+        self._questions = [q for q in self._questions if q.connection is not connection]

@@ -1,11 +1,11 @@
-"""What the nodes of all shards tell each other through the AZs."""
+"""What a node learns about other nodes through the AZs: announcements and applied positions."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from targets.memorydb_py.log.interface import NodeInfo
-from targets.memorydb_py.log.messages import Published, Tell, Told
+from targets.memorydb_py.log.messages import GONE, Published, Tell, Told, Watch
 from targets.memorydb_py.log.session.azs import Az
 
 Heard = Callable[[Sequence[NodeInfo], Collection[str]], None]
@@ -57,3 +57,40 @@ class NodeDirectory:
     def _hear(self, nodes: Sequence[NodeInfo]) -> None:
         if self._heard is not None:
             self._heard(nodes, dict.fromkeys(n for its in self._others.values() for n in its))
+
+
+class NodePositions:
+    """`name`: of this node, whose own position is left out."""
+
+    def __init__(self, name: str, azs: Sequence[Az]) -> None:
+        self._name = name
+        self._azs = azs
+        self._by_az: dict[str, dict[str, int]] = {}
+        self._watch: Callable[[Mapping[str, int]], None] | None = None
+
+    def watch(self, watch: Callable[[Mapping[str, int]], None] | None) -> None:
+        self._watch = watch
+        self._by_az.clear()
+        for az in self._azs:
+            az.send(Watch(watch is not None))
+
+    def connected(self, az: Az) -> None:
+        if self._watch is not None:
+            az.send(Watch(True))
+
+    def lost(self, az: Az) -> None:
+        self._by_az.pop(az.name, None)
+
+    def received(self, az: Az, by_node: Mapping[str, int]) -> None:
+        self._by_az.setdefault(az.name, {}).update(by_node)
+        if self._watch is not None:
+            self._watch(self._merged())
+
+    def _merged(self) -> dict[str, int]:
+        merged: dict[str, int] = {}
+        for by_node in self._by_az.values():
+            for node, n in by_node.items():
+                if n != GONE:
+                    merged[node] = max(n, merged.get(node, 0))
+        merged.pop(self._name, None)
+        return merged
