@@ -35,7 +35,9 @@ def adapt(kind: str, plugin: type) -> type:
         from harness.compat.environments import with_named_ports
 
         return with_named_ports(plugin)
-    if kind == "target" and hasattr(plugin, "open_to") and hasattr(plugin, "start"):
+    is_wrapper = hasattr(plugin, "__getattr__") and not hasattr(plugin, "features")
+    connects = hasattr(plugin, "open_to") or is_wrapper
+    if kind == "target" and connects and hasattr(plugin, "start"):
         from harness.compat.targets import adapted  # imports redis-py
 
         return adapted(plugin)

@@ -6,11 +6,15 @@ import functools
 from collections.abc import Sequence
 from typing import Any, Protocol, runtime_checkable
 
+from harness.compat.forwarding import forwarded_members
 from harness.db import Disturbance
 from harness.history.record import TargetInfo
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.topology import Topology
+
+# These derive from the other members, so a wrapper's overrides must take part in them.
+_DERIVED = ("client_discovery", "features", "leaderless", "probes", "protocol")
 
 
 class _Defaults(RedisDatabase):
@@ -28,6 +32,7 @@ def adapted(target: Any) -> type:
     members = {name: getattr(target, name) for name in ("__module__", "__qualname__", "__doc__")}
     if getattr(target, "by_command", None) not in (None, target):
         members["by_command"] = adapted(target.by_command)
+    members |= forwarded_members(target, _Defaults, skip=_DERIVED)
     return type(target.__name__, (target, _Defaults), members)
 
 

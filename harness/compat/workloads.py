@@ -3,25 +3,78 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
+from contextvars import ContextVar
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
+from msgspec.structs import replace
+
+from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker, Verdict
+from harness.compat.forwarding import forwarded_members
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.workloads.base import Workload
+
+_wrapping = ContextVar("wrapping", default=False)  # set while a `_Wrapper` is constructed
 
 
 @functools.cache
 def adapt_workload(kind: type) -> type:
     """Return a subclass of `Workload` for a class with the methods of one, else the argument."""
-    if Workload in kind.__mro__ or not (hasattr(kind, "generator") and hasattr(kind, "claims")):
+    if not (hasattr(kind, "generator") and hasattr(kind, "claims")):
         return kind
-    first_release = hasattr(kind, "apply") and not hasattr(kind, "keys_of")
-    bases = (_FirstRelease, kind, _Defaults) if first_release else (kind, _Defaults)
-    same = {name: getattr(kind, name) for name in ("__module__", "__qualname__", "__doc__")}
-    return type(kind.__name__, bases, same)
+    members = {name: getattr(kind, name) for name in ("__module__", "__qualname__", "__doc__")}
+    if Workload not in kind.__mro__:
+        first_release = hasattr(kind, "apply") and not hasattr(kind, "keys_of")
+        bases: tuple[type, ...] = (_FirstRelease, kind) if first_release else (kind,)
+        if hasattr(kind, "apply"):
+            bases = (_Wrapper, *bases)
+        members |= forwarded_members(kind, _Defaults, skip=("on_send",))
+        return type(kind.__name__, (*bases, _Defaults), members)
+    has_commands = kind.apply is not Workload.apply  # type: ignore[attr-defined]
+    if Workload in kind.__bases__ and has_commands and not _is_built_in(kind):
+        return type(kind.__name__, (_Wrapper, kind), members)  # it inherited from the protocol
+    return kind
+
+
+def _is_built_in(kind: type) -> bool:
+    return kind.__module__.startswith("harness.")
+
+
+class _Wrapper:
+    """For a workload with Redis commands, which may delegate to built-in workloads. These had
+    their own `apply`, so any that the constructor creates get their Redis binding."""
+
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        token = _wrapping.set(True)
+        try:
+            super().__init__(*arguments, **keywords)
+        finally:
+            _wrapping.reset(token)
+
+
+@functools.cache
+def _wrapped(kind: type) -> type:
+    """Return a workload class with its Redis binding, for use without a worker."""
+    from harness.running.resolving import bound  # slow to import
+
+    binding: Any = bound(kind, "redis")
+
+    async def apply(self: Workload, connection: Any, op: Op, /) -> Any:
+        self.on_send(op)  # selects the final reads; the worker notifies only the wrapper
+        return await binding.apply(self, connection, op)
+
+    return type(kind.__name__, (binding,), {"__module__": kind.__module__, "apply": apply})
+
+
+def _new_workload(kind: type, /, *arguments: Any, **keywords: Any) -> Any:
+    return object.__new__(_wrapped(kind) if _wrapping.get() else kind)
+
+
+# The built-in classes kept their names, so an import hook cannot substitute their bindings.
+Workload.__new__ = staticmethod(_new_workload)  # type: ignore[assignment]
 
 
 class _Defaults(Workload):
@@ -47,7 +100,7 @@ class _FirstRelease:
 
     def claims(self) -> Mapping[str, Checker]:
         return {
-            name: each if type(each).__module__.startswith("harness.") else _OfHistory(each)
+            name: each if _is_built_in(type(each)) else _OfHistory(each)
             for name, each in super().claims().items()  # type: ignore[misc]
         }
 
@@ -61,3 +114,39 @@ class _OfHistory:
     def check(self, recorded: Recorded, /) -> Verdict:
         found: Verdict = self._checker.check(recorded.history)
         return found
+
+
+# --- the optional protocols, whose members `Workload` now has with defaults
+
+
+@runtime_checkable
+class Patient(Protocol):
+    least_timeout_s: float
+
+
+@runtime_checkable
+class TellsTime(Protocol):
+    def asked_now(self, f: str, value: Any, /) -> Any: ...
+
+
+@runtime_checkable
+class UsesOtherKeys(Protocol):
+    def other_keys(self) -> Iterable[str]: ...
+
+
+@runtime_checkable
+class Divisible(Protocol):
+    used: dict[int, None]
+
+
+@runtime_checkable
+class Noting(Protocol):
+    def notes(self) -> Sequence[str]: ...
+
+
+def read_without(op: Op, shown: Sequence[Effect], effects: Set[Effect]) -> Op:
+    """Return a completed read of a list without the elements that some writes appended. `shown`:
+    the write of each element."""
+    key, elements = op.value
+    kept = [each for each, effect in zip(elements, shown, strict=True) if effect not in effects]
+    return replace(op, value=[key, kept])

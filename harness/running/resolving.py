@@ -186,16 +186,24 @@ def _protocol(spec: Spec, target: type[Database]) -> str:
 
 
 def workload_class(name: str, protocol: str) -> Any:
-    """Return the class of a workload, with its binding to a protocol if it has one. A user's
-    subclass of a database-neutral workload inherits the binding. Raises `UsageError`."""
-    kind = load(WORKLOADS, name)
+    """Return the class of a workload for a protocol. Raises `UsageError`."""
+    return bound(load(WORKLOADS, name), protocol)
+
+
+def bound(kind: Any, protocol: str) -> Any:
+    """Return a workload class with its binding to a protocol, if it has one. A user's subclass of a
+    database-neutral workload inherits the binding."""
     for base in kind.__mro__:
         entry = f"{protocol}.{vars(base).get('name')}"
         if entry in names(BINDINGS) and issubclass(binding := load(BINDINGS, entry), base):
             if kind is base:
                 return binding
             if not issubclass(kind, binding):
-                return type(kind.__name__, (kind, binding), {"__module__": kind.__module__})
+                members = {"__module__": kind.__module__}
+                # A subclass that extends its parent's `forms` has not seen those of the binding.
+                if isinstance(kind.forms, Mapping) and isinstance(binding.forms, Mapping):
+                    members["forms"] = {**binding.forms, **kind.forms}
+                return type(kind.__name__, (kind, binding), members)
     return kind
 
 

@@ -1,0 +1,139 @@
+"""Workloads, targets and clients of earlier releases that build on the built-in ones."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import harness
+from harness import Run, Spec, pipeline
+from harness.compat.clients import DatabaseClient
+from harness.history.operations import Op
+from harness.redis.bindings.register import RedisRegister
+from harness.running.resolving import workload_class
+from harness.topology import Shard, Topology
+from harness.workloads.register import Register
+from harness.workloads.set import Set
+from targets.replicated.redis_model.target import RedisModel
+
+
+class Delegating:
+    name = "delegating"
+
+    def __init__(self, options: harness.WorkloadOptions) -> None:
+        self.inner = Set(options)
+        for name in ("depends_on", "reads", "forms", "minimum"):
+            setattr(self, name, getattr(self.inner, name))
+
+    def generator(self):
+        return self.inner.generator()
+
+    def final(self):
+        return self.inner.final()
+
+    def keys_of(self, op):
+        return self.inner.keys_of(op)
+
+    async def apply(self, connection, op):
+        return await self.inner.apply(connection, op)
+
+    def claims(self):
+        return self.inner.claims()
+
+
+class Inheriting(Delegating, harness.Workload):
+    """`Workload` was a protocol, which a class could name as its base."""
+
+
+class Forwarding:
+    def __init__(self, options: harness.WorkloadOptions) -> None:
+        self.inner = Set(options)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+    generator, claims = Delegating.generator, Delegating.claims
+    keys_of, apply = Delegating.keys_of, Delegating.apply
+
+
+class MoreForms(Register):
+    forms = {**Register.forms, "mine": "script"}
+
+
+class Doubting(RedisModel):
+    async def doubts(self) -> list[str]:
+        return ["the wrapped target has a doubt"]
+
+
+class ForwardingTarget:
+    def __init__(self, env, options) -> None:
+        self.inner = Doubting(env, options)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+    async def start(self) -> None:
+        await self.inner.start()
+
+    def topology(self):
+        return self.inner.topology()
+
+
+def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> pipeline.Judged:
+    spec = Spec(
+        target=target, workload=workload, environment="simulated", time_limit_s=1, rate=100, seed=1
+    )
+    pipeline.execute(spec, Run(folder))
+    return pipeline.judge(Run(folder))
+
+
+@pytest.mark.parametrize("wrapper", ["Delegating", "Inheriting", "Forwarding"])
+def test_a_wrapper_performs_the_operations_of_its_workload(tmp_path: Path, wrapper: str) -> None:
+    plain = judged(tmp_path / "plain")
+    wrapped = judged(tmp_path / "wrapped", workload=f"{__name__}:{wrapper}")
+    assert wrapped.results.valid is True
+    assert [(p.invoke.f, p.type, p.value) for p in wrapped.recorded.pairs] == [
+        (p.invoke.f, p.type, p.value) for p in plain.recorded.pairs
+    ]
+    assert type(Set(harness.WorkloadOptions(nodes=("n1",), concurrency=1))) is Set
+
+
+def test_a_subclass_keeps_the_forms_of_the_binding() -> None:
+    assert RedisRegister.forms
+    forms = workload_class(f"{__name__}:MoreForms", "redis").forms
+    assert forms == {**RedisRegister.forms, "mine": "script"}
+
+
+def test_defaults_do_not_hide_what_a_target_forwards(tmp_path: Path) -> None:
+    results = judged(tmp_path / "run", target=f"{__name__}:ForwardingTarget").results
+    assert results.valid == "unknown"
+    assert "the wrapped target has a doubt" in results.why
+
+
+def test_a_database_client_classifies_a_lost_reply() -> None:
+    class Router:
+        is_open = True
+
+        def topology(self) -> Topology:
+            return Topology((Shard(nodes=("n1",), primary="n1"),))
+
+        def open_to(self, node, client_host, *, readonly=False):
+            return self
+
+        async def open(self) -> None: ...
+        async def close(self) -> None: ...
+
+    async def apply(connection, op):
+        raise ConnectionResetError
+
+    async def outcomes() -> list[str]:
+        client = DatabaseClient(
+            Router(), "c1", apply, keys_of=lambda op: ["k"], reads=frozenset({"read"}), forms={},
+            timeout_s=1,
+        )  # fmt: skip
+        return [(await client.invoke(Op(0, 0, "invoke", 0, f, 1))).type for f in ("read", "write")]
+
+    assert asyncio.run(outcomes()) == ["fail", "info"]
