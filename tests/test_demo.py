@@ -14,10 +14,10 @@ from harness import pipeline
 from harness.cli import run_command
 from harness.errors import EnvironmentFailed, UsageError
 from harness.redis import demo
-from harness.redis.demo import SIDES, Side, drawing, vanilla
+from harness.redis.demo import SIDES, Side, drawing, scenarios
 from harness.redis.demo.outcome import Outcome, panels_of, play
 from harness.redis.demo.page import write_page
-from harness.redis.demo.story import Story
+from harness.redis.demo.script import Story
 from harness.redis.demo.transcript import Command, Transcript
 from harness.results import plan_run
 from harness.spec import Spec
@@ -128,7 +128,7 @@ def test_the_demo_ends_with_a_summary_and_links_its_reports(
 def test_an_unexpected_outcome_is_shown_as_it_happened(
     results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(vanilla, "frozenset", lambda nodes: frozenset(), raising=False)
+    monkeypatch.setattr(scenarios, "frozenset", lambda nodes: frozenset(), raising=False)
     assert demo.run(results, None) == 1  # without the partition, the write is replicated
     page = text_of(results / "demo.html")
     assert "The demo had an unexpected outcome." in page

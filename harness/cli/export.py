@@ -15,10 +15,17 @@ from harness.cli.parameters import Command
 from harness.cli.text import LiveLine
 from harness.errors import HistoryError, UsageError
 from harness.formats import detect, read_files
-from harness.formats.exports import write_edn, write_json, write_table
+from harness.formats.exports import (
+    Shaped,
+    by_key,
+    has_transactions,
+    shaped,
+    write_edn,
+    write_json,
+    write_table,
+)
 from harness.formats.layout import FieldOptions, Layout, Reading
 from harness.formats.own import is_in_run
-from harness.formats.shapes import Shaped, by_key, has_transactions, shaped
 from harness.history import NEMESIS, History, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted

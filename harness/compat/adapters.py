@@ -15,7 +15,7 @@ from harness.checkers.verdict import Verdict
 from harness.db import Database, Disturbance
 from harness.environments.protocol import Environment
 from harness.formats import exports
-from harness.formats.shapes import Shaped
+from harness.formats.exports import Shaped
 from harness.formats.text import decoded
 from harness.generators import AnyOf, Context, Generator, On, Step
 from harness.history.compressed import content

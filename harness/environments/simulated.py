@@ -27,8 +27,8 @@ from harness.history.record import EnvironmentInfo
 from harness.host import Address
 from harness.native._core import START_NS
 from harness.points import telling
-from harness.simulation.delays import Delays
 from harness.simulation.disk import FSYNC_NS
+from harness.simulation.link import Delays
 from harness.simulation.points import WatchedPoints
 from harness.simulation.process import Process
 from harness.simulation.trace import Trace

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.formats import numbers
+from harness.formats import scalars
 from harness.history.truth import Truth
 
 DEPTH_MAX: Final = 200  # of nested forms
@@ -194,22 +194,22 @@ def _number(text: str) -> Any:
     if based:
         sign, hexadecimal, octal, radix, digits = based.groups()
         base = 16 if hexadecimal else 8 if octal else int(radix[:3])
-        if not 2 <= base <= 36 or len(digits) > numbers.DIGITS_MAX:
-            raise ValueError(f"{numbers.brief(text)} is not a number")
+        if not 2 <= base <= 36 or len(digits) > scalars.DIGITS_MAX:
+            raise ValueError(f"{scalars.brief(text)} is not a number")
         try:
             return int(sign + digits, base)
         except ValueError:
-            raise ValueError(f"{numbers.brief(text)} is not a number") from None
+            raise ValueError(f"{scalars.brief(text)} is not a number") from None
     if _INTEGER.match(text):
-        return numbers.integer(text.rstrip("N"))
+        return scalars.integer(text.rstrip("N"))
     if _FLOAT.match(text):
-        return numbers.decimal(text.rstrip("M"), exact=text[-1] == "M")
+        return scalars.decimal(text.rstrip("M"), exact=text[-1] == "M")
     ratio = _RATIO.match(text)
-    if ratio and len(text) <= numbers.DIGITS_MAX and int(ratio.group(2)):
+    if ratio and len(text) <= scalars.DIGITS_MAX and int(ratio.group(2)):
         return float(Fraction(int(ratio.group(1)), int(ratio.group(2))))
     if not text[0].isdigit():
         return text
-    raise ValueError(f"{numbers.brief(text)} is not a number")
+    raise ValueError(f"{scalars.brief(text)} is not a number")
 
 
 def _as_key(value: Any) -> Any:

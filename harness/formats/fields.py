@@ -19,7 +19,7 @@ from harness.formats import names
 from harness.formats.answers import WRITING, is_transaction
 from harness.formats.layout import FieldOptions, Record, Source
 from harness.formats.names import IGNORE, ROLES, word_of
-from harness.formats.times import time_of
+from harness.formats.scalars import time_of
 from harness.history.operations import NEMESIS
 
 SAMPLE_RECORDS: Final = 4000  # whose contents decide a role

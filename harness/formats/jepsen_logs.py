@@ -1,8 +1,8 @@
-"""What Jepsen prints of a history: `history.txt`, `jepsen.log`, and logs of its first years.
+"""Jepsen's printed histories (`history.txt`, `jepsen.log`, early logs) and Porcupine's test data.
 
-Each operation is a line of process, type, :f, value and error, with tabs. In a log something stands
-before it, and other lines between. People attach these files to reports, often with the tabs turned
-to spaces. The value is EDN; the error is any text, and may go on in the next lines.
+Each operation is a line of process, type, :f, value and error, separated by tabs. In a log the line
+has a prefix, and other lines lie in between. People attach these files to bug reports, often with
+the tabs turned into spaces. The value is EDN; the error is any text, and may span lines.
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ from typing import Any
 from harness.errors import HistoryError
 from harness.formats import edn
 from harness.formats.assembly import Assembly, owned, process_of, tell_apart, type_of
+from harness.formats.jepsen import edn_source
 from harness.formats.layout import Parsed, Reading
+from harness.formats.records import read_records
 from harness.formats.text import lines
-from harness.history import NEMESIS
+from harness.history import NEMESIS, History
 
 _OPERATION = r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
 _PRINTED = re.compile(_OPERATION)
@@ -105,3 +107,20 @@ def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | Non
         return value, next((str(form) for _, form in forms), None)
     except edn.EdnError:
         return value, text  # an error may be any text
+
+
+# The test data of Porcupine: Jepsen's logs of etcd, and the EDN of a key-value store.
+#
+# In the logs nil is a value, the initial one of the register. In the EDN, operations are `get`,
+# `put` and `append` with a :key; values become [key, value].
+
+
+def read_log(path: Path) -> History:
+    """Read lines such as `INFO jepsen.util - 3 :invoke :read nil`; others are ignored, as is the
+    nemesis. Raises `HistoryError`."""
+    return read_logged(path, Reading()).history
+
+
+def read_kv(path: Path) -> History:
+    """Read lines of EDN maps with a :key. Raises `HistoryError`."""
+    return read_records([edn_source(path)], Reading(nil_is_a_value=True)).history

@@ -17,7 +17,7 @@ from harness.formats.answers import WRITING, is_transaction
 from harness.formats.fields import SAMPLE_RECORDS, FieldMap
 from harness.formats.layout import Alternative, FieldOptions, Record
 from harness.formats.names import word_of
-from harness.formats.times import time_of
+from harness.formats.scalars import time_of
 
 # A longer history of several keys is not valid as one object by accident.
 MAX_ACCIDENTALLY_VALID_OPS: Final = 50

@@ -10,7 +10,7 @@ from typing import Final
 
 from harness.errors import HistoryError
 from harness.history.compressed import content, opened
-from harness.inputs import utf8
+from harness.inputs import files
 
 LINE_MAX: Final = 1 << 25  # bytes of a line, unless it has a list of operations
 HEAD: Final = 1 << 16  # bytes by which a format is known
@@ -26,7 +26,7 @@ def read_text(path: Path) -> str:
 def decoded(path: Path, data: bytes) -> str:
     """Return the text of the content of a file. Raises `HistoryError`."""
     try:
-        return utf8.decoded(data)
+        return files.decoded(data)
     except ValueError as e:
         raise HistoryError(f"cannot read {path}: {e}") from e
 

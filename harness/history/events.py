@@ -19,9 +19,9 @@ from harness.history.application_events import (
     ApplicationEnded,
     DriverCalled,
     OthersSeen,
+    Replayed,
     TrafficSeen,
 )
-from harness.history.confirmation_events import Replayed
 from harness.history.operations import NEMESIS, Op, Pair
 
 START, STOP = "start-", "stop-"

@@ -10,8 +10,8 @@ from typing import Any
 from harness.history.columns import Columns, columns_of
 from harness.history.events import Events, FinalBegan, Healed
 from harness.history.events import read as read_events
+from harness.history.faults import refute_pauses
 from harness.history.operations import History, Op, Pair
-from harness.history.pauses import refute_pauses
 from harness.history.record import RunRecord
 
 

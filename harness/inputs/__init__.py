@@ -1,6 +1,6 @@
-"""What users give, read in one way wherever it is given.
+"""Parsers of user input, shared by all commands and options.
 
-`typed` reads times, sizes and numbers, `addresses` and `credentials` servers and logins, `files`
-and `utf8` text files as editors save them. `code` finds errors in modules of the user's own, and
-`search_path` keeps his files from hiding ours.
+`typed` parses durations, sizes and numbers; `addresses` and `credentials` parse servers and logins;
+`files` decodes text files. `code` locates errors in a user's own modules, and `search_path` keeps a
+user's files from shadowing those of the harness.
 """

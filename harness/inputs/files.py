@@ -1,4 +1,7 @@
-"""Text files of users, as editors and shells save them: with a byte-order mark, or in UTF-16."""
+"""Decodes users' text files: UTF-8 or UTF-16, with or without a byte-order mark.
+
+A decoding error names its line.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,20 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import UsageError
-from harness.inputs import utf8
+
+
+def decoded(data: bytes) -> str:
+    """Decode a text. Raises ValueError, which says where it is not UTF-8 and what to do."""
+    try:
+        return data.decode()
+    except UnicodeDecodeError as e:
+        line = 1 + data.count(b"\n", 0, e.start)
+        word = data[max(e.start - 12, 0) : e.start].decode("ascii", "ignore").split("\n")[-1]
+        after = f" after {word!r}" if word.strip() else ""
+        raise ValueError(
+            f"line {line} is not valid UTF-8{after}; save the file with UTF-8 encoding"
+        ) from None
+
 
 _UTF_16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 MARKS: Final = (codecs.BOM_UTF8, *_UTF_16)
@@ -25,7 +41,7 @@ def to_utf8(data: bytes) -> bytes:
 def read_toml(path: Path, option: str) -> dict[str, Any]:
     """Read the TOML file that was given to an option. Raises `UsageError`."""
     try:
-        return tomllib.loads(utf8.decoded(to_utf8(path.read_bytes())))
+        return tomllib.loads(decoded(to_utf8(path.read_bytes())))
     except OSError as e:
         raise UsageError(f"{option}: cannot read {path}: {e.strerror}") from e
     except ValueError as e:

@@ -48,7 +48,7 @@ from harness.history.events import (
     Settled,
     SlotsSeen,
 )
-from harness.history.pauses import REPLIED
+from harness.history.faults import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured

@@ -1,11 +1,11 @@
-"""Registers: a value that is read, written, and compared and set."""
+"""Registers: a value that is read, written, and compared and set, and that may expire."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
-from typing import Any
+from typing import Any, Final
 
-from harness.history.columns import DIFFERED
+from harness.history.columns import DIFFERED, Marker
 from harness.models.base import (
     ANY,
     BOUND,
@@ -91,3 +91,31 @@ class CasRegister(Register):
         if f.startswith("cas"):  # without one swap those after it are not legal
             return value if dropped.isdisjoint(value) else BOUND
         return super().without(f, value, known, dropped)
+
+
+EXPIRED: Final = Marker("EXPIRED")
+
+
+class Expiring:
+    """A register that is written once and whose value then expires. Operations: one `write v`, a
+    later `expire`, and `read`, which returns v between them, and None before the write and after
+    the expiry."""
+
+    recurs = True
+    beyond = ("expire",)
+
+    def init(self) -> None:
+        return None
+
+    def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+        if f == "write":
+            return value
+        if f == "expire":
+            return INCONSISTENT if state is None else EXPIRED
+        if f == "read":
+            seen = None if state is EXPIRED else state
+            return state if not known or seen == value else INCONSISTENT
+        raise unknown_operation("expiring", f, "write, expire and read")
+
+    def reads(self, f: str, value: Any) -> bool:
+        return f == "read"

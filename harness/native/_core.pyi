@@ -8,7 +8,7 @@ from typing_extensions import Buffer
 
 from harness.checkers.isolation.observed import Transaction
 from harness.history.operations import Pair
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 
 # Buffers are columns with one element an operation, int64 for `call` and `ret`, else int32; where
 # letters are given, `requires` and `installs` have one element a letter. An outcome of a key is

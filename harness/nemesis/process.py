@@ -13,7 +13,7 @@ from msgspec import Meta
 from harness.db import Database, Failover, HandsOver, Upgradable
 from harness.environments.protocol import CanCutPower, CanKill, CanPause, Environment
 from harness.errors import EnvironmentFailed
-from harness.history.pauses import REPLIED
+from harness.history.faults import REPLIED
 from harness.history.sentences import Told, counted, lasting, listed, were
 from harness.nemesis import victims
 from harness.nemesis.availability import (

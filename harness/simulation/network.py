@@ -20,8 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from harness.native._core import LOOPBACK_NS, NANOS, RETRANSMIT_NS, Callback
-from harness.simulation.delays import Delays
-from harness.simulation.link import Link
+from harness.simulation.link import Delays, Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.process import PROCESS, Listener, Process
 from harness.simulation.trace import Trace

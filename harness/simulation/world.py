@@ -23,15 +23,13 @@ from typing import Any
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.native._core import START_NS, Clock
-from harness.simulation.delays import Delays
 from harness.simulation.disk import SimulatedDisk
-from harness.simulation.link import Link
+from harness.simulation.link import Delays, Link
 from harness.simulation.loop import SimulatedLoop
 from harness.simulation.network import SimulatedNetwork
 from harness.simulation.process import Listener, Machine, Process
-from harness.simulation.sandbox import sandbox
+from harness.simulation.sandbox import sandbox, watchdog
 from harness.simulation.trace import Trace
-from harness.simulation.watchdog import watchdog
 
 EPOCH_NS = 1_767_225_600 * 10**9 - START_NS  # worlds begin on 2026-01-01
 PORT = 6379

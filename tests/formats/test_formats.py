@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from harness.cli import run_command
 from harness.errors import HistoryError
-from harness.formats import FORMATS, edn, jepsen, porcupine
+from harness.formats import FORMATS, edn, jepsen, jepsen_logs
 from harness.history import History
 from harness.native import _core
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
@@ -165,7 +165,7 @@ def test_a_log_of_etcd(tmp_path: Path) -> None:
         "INFO  jepsen.util - 0\t:info\t:write\t:timed-out\n"
         "INFO  jepsen.util - 1\t:ok\t:cas\t[1 2]\n"
     )
-    history = porcupine.read_log(written(tmp_path, "a.log", text))
+    history = jepsen_logs.read_log(written(tmp_path, "a.log", text))
     assert rows(history) == [
         ("invoke", 0, "write", 3), ("invoke", 1, "cas", [1, 2]),
         ("info", 0, "write", None), ("ok", 1, "cas", [1, 2]),

@@ -8,8 +8,8 @@ import json
 import pytest
 
 from harness.cli import run_command
-from harness.formats import cells
-from harness.formats.times import time_of
+from harness.formats import tables
+from harness.formats.scalars import time_of
 
 
 @pytest.fixture
@@ -356,4 +356,4 @@ def test_an_exported_table_has_no_formula_and_reads_back(tmp_path, capsys, text)
     for delimiter in ",;":
         for row in csv.reader(io.StringIO(exported), delimiter=delimiter):
             assert not any(cell.strip().startswith(("=", "+", "-", "@")) for cell in row)
-    assert cells.read(next(csv.DictReader(io.StringIO(exported)))["value"]) == text
+    assert tables.read(next(csv.DictReader(io.StringIO(exported)))["value"]) == text

@@ -12,7 +12,7 @@ from harness.cli import run_command
 from harness.errors import UsageError
 from harness.formats import format_of
 from harness.formats.assembly import Assembly
-from harness.formats.intervals import Interval, add_in_order
+from harness.formats.events import Interval, add_in_order
 
 
 def judged(tmp_path: Path, text: str, model: str = "register", name: str = "a.csv") -> int:

@@ -14,11 +14,10 @@ from hypothesis import strategies as st
 
 from harness.cli import run_command
 from harness.errors import HistoryError
-from harness.formats import cells, edn
+from harness.formats import edn, tables
 from harness.formats.answers import answer
 from harness.formats.layout import Reading, Source
-from harness.formats.ordinary import read_ordinary
-from harness.formats.records import read_records
+from harness.formats.records import read_ordinary, read_records
 from harness.history.truth import Truth, told_apart
 from harness.models.set import Set
 
@@ -133,7 +132,7 @@ def test_a_field_that_no_checker_needs_may_have_any_form(tmp_path: Path, printed
 
 @given(VALUES)
 def test_a_value_in_a_cell_is_read_back(value: Any) -> None:
-    assert cells.read(cells.write(value)) == value
+    assert tables.read(tables.write(value)) == value
 
 
 @given(VALUES)
@@ -145,8 +144,8 @@ def test_a_value_in_edn_is_read_back_with_its_type(value: Any) -> None:
 
 @pytest.mark.parametrize("text", ["NULL", "true", "1", " a", "", "[1]", "\\N", '"', "1e5", "Nil"])
 def test_a_text_that_looks_like_something_else_stays_text(text: str) -> None:
-    assert cells.read(cells.write(text)) == text
-    assert type(cells.read(cells.write(text))) is str
+    assert tables.read(tables.write(text)) == text
+    assert type(tables.read(tables.write(text))) is str
 
 
 HUGE = "1" * 1_000_000
@@ -255,5 +254,5 @@ def test_decimals_are_kept_where_a_float_can_not_hold_them() -> None:
 def test_lists_and_sets_in_cells_are_those_that_python_and_clojure_print(
     cell: str, value: Any
 ) -> None:
-    assert cells.read(cell) == value
-    assert cells.read(cells.write(cell)) == cell
+    assert tables.read(cell) == value
+    assert tables.read(tables.write(cell)) == cell

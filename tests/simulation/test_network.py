@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from harness.simulation.loop import Livelock
 from tests.simulation.worlds import Echo, Sink, connect, seconds, server, start, world
 from tests.support.exploration import amount

@@ -7,17 +7,15 @@ from typing import Any
 
 from harness.history.columns import DIFFERED
 from harness.models.bank import Bank
+from harness.models.containers import FifoQueue, PriorityQueue, Stack
 from harness.models.counter import Counter
 from harness.models.fields import Hash, SortedSet
-from harness.models.fifo import FifoQueue
 from harness.models.list_append import ListAppend
 from harness.models.list_queue import ListQueue
 from harness.models.mutex import Mutex, OwnedLock, ReentrantLock
-from harness.models.priority_queue import PriorityQueue
 from harness.models.register import CasRegister, Register
 from harness.models.semaphore import Semaphore
 from harness.models.set import GrowSet, Set
-from harness.models.stack import Stack
 from harness.models.text import Text
 from harness.models.transactions import Transactions
 from harness.models.unique_ids import UniqueIds

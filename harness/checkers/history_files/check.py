@@ -18,7 +18,7 @@ from harness.checkers.consistency import Consistency, operations
 from harness.checkers.consistency.checker import RepeatedSessions
 from harness.checkers.history_files import initial_values, named_models
 from harness.checkers.history_files.loading import Reading, Subject
-from harness.checkers.history_files.misfits import UNFIT, Misfit, first_misfit
+from harness.checkers.history_files.named_models import UNFIT, Misfit, first_misfit
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import STRICT, Levels
 from harness.checkers.isolation.observed import (

@@ -26,7 +26,7 @@ from harness.checkers.history_files.check import (
     levels_of,
     misfit,
 )
-from harness.checkers.history_files.misfits import UNFIT, has_operations
+from harness.checkers.history_files.named_models import UNFIT, has_operations
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.observed import Repeated

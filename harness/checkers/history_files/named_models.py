@@ -1,14 +1,19 @@
-"""Sequential models by their names, also a user's own."""
+"""Loads sequential models by name, including a user's own, and finds the operations they reject."""
 
 from __future__ import annotations
 
 import inspect
+from bisect import insort
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any
+from typing import Any, Final, NamedTuple
 
+from harness.checkers.isolation.observed import told
 from harness.errors import UsageError
+from harness.history.columns import freeze
+from harness.history.operations import Pair
 from harness.inputs.code import place, said
-from harness.models.base import Model
+from harness.models.base import INCONSISTENT, Model, UnknownOperation
 from harness.models.initial import PerKey, initial_of
 from harness.models.transactions import Transactions
 from harness.registry import load
@@ -59,3 +64,83 @@ def _guarded(kind: type, name: str) -> type:
         if not method.startswith("_") and inspect.isfunction(getattr(kind, method))
     }
     return type(kind.__name__, (kind,), methods)
+
+
+# Checkers assume well-formed values, because validating each one would slow down every large
+# history. Only after a checker has failed is the malformed operation located, for the error
+# message.
+
+# What models raise for operations that they don't know.
+UNFIT: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+
+
+class Misfit(NamedTuple):
+    """An operation that a model can't take. `position`: the index of its invocation."""
+
+    position: int
+    why: str
+
+
+def has_operations(model: Model, names: Iterable[str]) -> bool:
+    """Return whether a model has operations of all these names, whatever their values."""
+    for name in names:
+        try:
+            model.step(model.init(), name, None, False)
+        except UnknownOperation:
+            return False
+        except UNFIT:  # it needs a value
+            continue
+    return True
+
+
+def first_misfit(
+    pairs: Iterable[Pair], model: Model, *, keyed: bool, thorough: bool
+) -> Misfit | None:
+    """Return the first operation for which a model raises an error.
+
+    Args:
+        keyed: Values are [key, value].
+        thorough: Also call the model's `validate`, if it has one, and apply each operation to the
+            state that earlier ones left. If that finds nothing and the model has a `sort_key`,
+            return the first operation whose sort key can't be compared with an earlier one: a
+            checker also tries other orders and subsets, in which any two elements may meet.
+    """
+    states: dict[Hashable, Any] = {}
+    sorted_keys: dict[Hashable, list[Any]] = defaultdict(list)
+    incomparable: Misfit | None = None
+    sort_key = getattr(model, "sort_key", None) if thorough else None
+    validate = getattr(model, "validate", None) if thorough else None
+    for pair in pairs:
+        if pair.type == "fail" or (keyed and pair.value is None):
+            continue
+        if keyed and not (isinstance(pair.value, list) and len(pair.value) == 2):
+            return None  # the error of the checker names this operation
+        key, value = map(freeze, pair.value if keyed else (None, pair.value))
+        f, known = pair.invoke.f, pair.type == "ok"
+        try:
+            if validate is not None:
+                validate(f, value, known)
+            after = model.step(model.init(), f, value, known)
+            if thorough:
+                after = model.step(states[key], f, value, known) if key in states else after
+                if after is not INCONSISTENT:
+                    states[key] = after
+        except UNFIT as e:
+            return _misfit(pair, value, e)
+        if sort_key is not None and incomparable is None:
+            try:
+                if (element := sort_key(f, value)) is not None:
+                    insort(sorted_keys[key], element)
+            except TypeError as e:
+                incomparable = _misfit(pair, value, e)
+    return incomparable
+
+
+def _misfit(pair: Pair, value: Any, error: Exception) -> Misfit:
+    why = (
+        f"its value has no field {error}, which this model requires"
+        if isinstance(error, KeyError)
+        else str(error)
+    )
+    index = pair.invoke.index
+    return Misfit(index, f"operation {index}, {pair.invoke.f} {told(value)}: {why}")

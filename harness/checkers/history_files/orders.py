@@ -14,7 +14,7 @@ from harness.checkers import consistency, convergence
 from harness.checkers.consistency import operations
 from harness.checkers.history_files import named_models
 from harness.checkers.history_files.check import Checked, Subject, is_weak
-from harness.checkers.history_files.misfits import UNFIT
+from harness.checkers.history_files.named_models import UNFIT
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.graph import PROCESS, REALTIME
 from harness.checkers.isolation.levels import implied

@@ -8,13 +8,12 @@ that may have seen any of several versions; see `rows`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from harness.checkers import witness
-from harness.checkers.isolation.fewest import fewest
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
 from harness.checkers.isolation.judge import Judge, Judged, as_evidence, unexplained
 from harness.checkers.isolation.levels import LEVELS, forbidden, implied
@@ -26,6 +25,29 @@ from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.native import _core
+
+Part = TypeVar("Part")
+
+# The parts of all tries together: so many, and so many times all. Where every part is needed, as in
+# a long cycle, to try without each would be quadratic.
+TRIED_MAX: Final = 200_000
+ROUNDS_MAX: Final = 8
+
+
+def fewest(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -> Sequence[Part]:
+    """Return some of the parts that suffice, as all do. None of them is there in vain, unless some
+    hundreds are needed."""
+    size, left = len(parts), TRIED_MAX + ROUNDS_MAX * len(parts)
+    while size := size // 2:
+        for at in range(len(parts) - size, -1, -size):
+            fewer = [*parts[:at], *parts[at + size :]]
+            left -= len(fewer)
+            if left < 0:
+                return parts
+            if fewer and suffice(fewer):
+                parts = fewer
+    return parts
+
 
 NO_COMMIT: Final = "no transaction was committed"
 WORK_MAX: Final = 200_000_000  # that a search for an order of versions may take: some seconds

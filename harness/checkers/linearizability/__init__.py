@@ -5,9 +5,8 @@
     verdict = linearizability.check(history, Register())
 
 `checker` is the entry point. `deciders` lists the algorithms, of which `search` is the last;
-`problem` is what each gets, and `entries` defines operations, budgets and outcomes. `shrink`
-minimizes a violation, which `witness`, `explanation` and `prefixes` describe; `hardness` describes
-keys that were not decided.
+`problem` is what each gets, and `entry` and `outcome` define its operations and results.
+`shrink` minimizes a violation, which `witness`, `diagnosis` and `prefixes` describe.
 """
 
 from harness.checkers.linearizability.checker import Linearizable, check

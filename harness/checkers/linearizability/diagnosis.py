@@ -1,4 +1,4 @@
-"""Names the type of violation that a counterexample shows, and words it from the table."""
+"""Explains a counterexample: its type of violation, and its operations with their times."""
 
 from __future__ import annotations
 
@@ -12,21 +12,93 @@ from harness.checkers.linearizability.actions import (
     clause,
     is_command,
     noun_of_key,
+    process_text,
     shown_value,
 )
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.explanation import Explanation
-from harness.checkers.linearizability.extra_value import duplicate, unwritten
 from harness.checkers.linearizability.key_history import KeyHistory
-from harness.checkers.linearizability.missing_value import Missing, missing_value
+from harness.checkers.linearizability.prefixes import Prefix
 from harness.checkers.linearizability.shrink import Core
+from harness.checkers.linearizability.wrong_values import (
+    Missing,
+    duplicate,
+    missing_value,
+    unwritten,
+)
 from harness.checkers.witness import Diagnosis, Witness
 from harness.history import Pair
 from harness.history.columns import OPEN, Marker, freeze
+from harness.history.moments import are_real
 from harness.history.recorded import Recorded
+from harness.history.sentences import counted
+from harness.history.wording import decimals
 from harness.models.base import ANY, KEEP, Versioned
 from harness.violations import TYPES
 from harness.violations.wording import render, subject
+
+LISTED_MAX: Final = 4  # operations of a prefix that are listed
+LINES_MAX: Final = 60
+OPEN_MAX: Final = 8  # operations of unknown outcome; of more, all but four are left out
+
+
+class Explanation:
+    """Describes a core in lines. If the history has no timestamps, times are positions in it."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        pairs = [e.pair for e in core.entries if e.pair is not None]
+        shown = [*(p.invoke for p in pairs), *(p.done for p in pairs if p.done is not None)]
+        self._timed = are_real(shown)
+        self._decimals = decimals(op.time for op in shown)
+
+    def lines(self) -> list[str]:
+        """Return one line per operation; if there are many, some in the middle are left out."""
+        core = self._core.entries
+        lines = []
+        if self._core.initial is not None:
+            lines.append(f"before {self.call_time(core[0])}: any initial state")
+        unknown = [e for e in core if e.ret == OPEN]
+        left_out = unknown[3:-1] if len(unknown) > OPEN_MAX else []
+        if len(core) > LINES_MAX:
+            left_out = core[3 : 3 - LINES_MAX]
+        hidden = {id(e) for e in left_out}
+        for e in core:
+            if left_out and e is left_out[0]:
+                lines.append(
+                    f"… {counted(len(left_out), 'more operation')}, from "
+                    f"{self.call_time(left_out[0])} to {self.call_time(left_out[-1])} …"
+                )
+            if id(e) not in hidden:
+                lines.append(self._line(e))
+        return lines
+
+    def _line(self, e: Entry) -> str:
+        if e.pair is None or e.pair.type != "ok":
+            return f"from {self.call_time(e)}: {clause(e)}, with unknown outcome"
+        return f"{self.call_time(e)} to {self.return_time(e)}: {clause(e)}"
+
+    def call_time(self, e: Entry) -> str:
+        return self.time(e.pair.invoke.time if e.pair is not None else 0, e.call)
+
+    def return_time(self, e: Entry) -> str:
+        done = e.pair.done if e.pair is not None else None
+        return self.time(*(done.time, done.index) if done is not None else (0, e.ret))
+
+    def time(self, nanos: int, position: int) -> str:
+        return f"{nanos / 1e9:.{self._decimals}f} s" if self._timed else f"event {position}"
+
+
+def prefix_words(prefix: Prefix) -> str:
+    """Return `client 1 wrote 3; cannot be extended by client 2 read 2, because …`."""
+    done = [f"{process_text(e)} {action_text(e)}" for e in prefix.order]
+    if len(done) > LISTED_MAX:
+        done = [f"{len(done) - LISTED_MAX} operations", *done[-LISTED_MAX:]]
+    then = "; ".join(
+        f"{process_text(e)} {action_text(e)}, because {why}"
+        for e, why in prefix.rejected[:LISTED_MAX]
+    )
+    return f"{', '.join(done) or 'empty'}; cannot be extended by {then}"
+
 
 READING: Final = READS | {"contains"}
 MAX_OPS_OF_A_PAIR: Final = 3  # in a larger core, two operations rarely contradict each other alone

@@ -11,9 +11,8 @@ from harness.checkers.linearizability.actions import (
     action_text,
     shown_value,
 )
-from harness.checkers.linearizability.diagnosis import Diagnoser
+from harness.checkers.linearizability.diagnosis import Diagnoser, Explanation, prefix_words
 from harness.checkers.linearizability.entry import Entry
-from harness.checkers.linearizability.explanation import Explanation, prefix_words
 from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrunk

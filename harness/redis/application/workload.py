@@ -13,7 +13,7 @@ from pathlib import Path
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
-from harness.history.confirmation_events import Replayed
+from harness.history.application_events import Replayed
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
@@ -27,8 +27,7 @@ from harness.redis.application.checking.connections import Interrupted, SentAgai
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
 from harness.redis.application.checking.replicas import ValuesOfReplicas
 from harness.redis.application.confirmation.step import confirm
-from harness.redis.application.recording.interning import InterningDecoder
-from harness.redis.application.recording.shortening import shorten
+from harness.redis.application.recording.compaction import InterningDecoder, shorten
 from harness.redis.application.running.phase import apply, environment_of, recorded_on_request
 from harness.redis.application.running.program import program_of
 from harness.redis.application.running.variables import variables

@@ -34,7 +34,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, lasting
-from harness.models.expiring import Expiring
+from harness.models.register import Expiring
 from harness.violations import TYPES, ViolationType
 
 EARLY = TYPES["key-expired-early"]

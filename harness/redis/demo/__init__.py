@@ -1,8 +1,8 @@
 """The demo: a lost read on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
 
-Each is an ordinary run whose workload is a fixed script: `vanilla`, `reference` and `replicas`,
-listed in `sides`. A script acts through `story`, which records a history and a `transcript`.
-`outcome` joins the transcript with the checkers' verdicts, for `terminal`, `page` and `drawing`.
+Each is an ordinary run whose workload is a fixed script from `scenarios`. Their base class, in
+`script`, records a history and a `transcript`. `outcome` lists the runs, and joins each transcript
+with the checkers' verdicts for `terminal`, `page` and `drawing`.
 """
 
 from __future__ import annotations
@@ -14,9 +14,8 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.redis.binaries import find_server
-from harness.redis.demo.outcome import Outcome, panels_of, play
+from harness.redis.demo.outcome import SIDES, Outcome, Side, panels_of, play
 from harness.redis.demo.page import write_page
-from harness.redis.demo.sides import SIDES, Side
 from harness.redis.demo.terminal import print_run, print_summary
 from harness.redis.demo.transcript import Transcript
 from harness.results import plan_run

@@ -1,9 +1,12 @@
-"""The base class of the scripts of the demo, as workloads."""
+"""The base class of the demo's scripts, which record their commands in history and transcript."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import itertools
+from collections.abc import Coroutine, Mapping
+from dataclasses import dataclass
+from typing import Any
 
 import redis.exceptions as rx
 
@@ -13,11 +16,147 @@ from harness.db import Disturbance
 from harness.environments.protocol import CanPartition
 from harness.errors import EnvironmentFailed
 from harness.generators import Generator, Nothing
-from harness.history.operations import Op
+from harness.history.events import FaultBegan, FaultEnded, What
+from harness.history.operations import NO_REPLY, Op, OpType
 from harness.models.register import Register
 from harness.redis.client import ConnectFailed, Form, RedisConnection
-from harness.redis.demo.story import Story
+from harness.redis.database import RedisDatabase
+from harness.redis.demo.transcript import CLOSED, Command, Notice, Transcript
 from harness.workloads.base import ScriptContext, WorkloadOptions
+
+KEY = "A"
+CLIENTS = "ABCD"  # a client's position here is its process in the history
+
+
+@dataclass(frozen=True)
+class Client:
+    """A client with its connection. `any_role`: it reads from `node` even if that is a replica."""
+
+    name: str
+    node: str
+    connection: RedisConnection
+    any_role: bool
+
+
+class Story:
+    """The actions of a script. Each is recorded when it happens, with its real result."""
+
+    def __init__(self, stage: ScriptContext) -> None:
+        self.transcript = Transcript()
+        self._stage = stage
+        self._positions = itertools.count()
+        self._clients: list[Client] = []
+        self._tasks: list[asyncio.Task[Any]] = []
+        self._numbers: dict[str, int] = {}  # of faults, by kind
+
+    async def connect(self, name: str, node: str, *, any_role: bool = False) -> Client:
+        host = "c1" if name == "A" else "c2"
+        target = self._stage.target
+        assert isinstance(target, RedisDatabase)
+        client = Client(name, node, target.open_to(node, host, readonly=any_role),
+                        any_role)  # fmt: skip
+        self._clients.append(client)
+        await client.connection.open()
+        return client
+
+    def start(self, action: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run an action that may block, while the script continues."""
+        self._tasks.append(asyncio.create_task(action))
+        return self._tasks[-1]
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for client in self._clients:
+            await client.connection.close()
+
+    # --- operations
+
+    def invoke(self, client: Client, f: str, key: str, value: Any = None) -> Op:
+        """Record the invocation of an operation."""
+        recorder, process = self._stage.recorder, CLIENTS.index(client.name)
+        node = client.node if client.any_role else None
+        op = Op(recorder.index, self._stage.now(), "invoke", process, f, [key, value], node=node)
+        recorder(op)
+        return op
+
+    def complete(self, client: Client, op: Op, type: OpType, **fields: Any) -> None:
+        """Record the completion of an operation."""
+        recorder, now = self._stage.recorder, self._stage.now()
+        recorder(op.completed(type, index=recorder.index, time=now, node=client.node, **fields))
+
+    async def send(self, client: Client, op: Op, *arguments: str | int) -> Any:
+        """Send a command of an operation and return its reply. After an error reply or a lost
+        connection, complete the operation and return the exception."""
+        command = Command(
+            client=client.name, node=client.node, text=" ".join(map(str, arguments)),
+            operation=op.index, sent=next(self._positions), sent_ns=self._stage.now(),
+        )  # fmt: skip
+        self.transcript.commands.append(command)
+        try:
+            reply = await client.connection.call(*arguments)
+        except (rx.RedisError, OSError) as e:
+            refused = isinstance(e, rx.ResponseError)
+            reply, command.reply = e, f"error: {e}" if refused else CLOSED
+            type: OpType = "fail" if op.f == "read" else "info"
+            self.complete(client, op, type, error=str(e) if refused else NO_REPLY)
+        else:
+            command.reply = _as_text(reply)
+        command.ended, command.ended_ns = next(self._positions), self._stage.now()
+        return reply
+
+    async def get(self, client: Client) -> int | None:
+        """Read `KEY`; return None if it has no value or the read failed."""
+        op = self.invoke(client, "read", KEY)
+        reply = await self.send(client, op, "GET", KEY)
+        if isinstance(reply, Exception):
+            return None
+        value = None if reply is None else int(reply)
+        self.complete(client, op, "ok", value=[KEY, value])
+        return value
+
+    def remark(self, client: Client, text: str) -> None:
+        """Annotate the reply to the client's latest command."""
+        self._latest(client).remark = text
+
+    def waiting(self, client: Client, text: str) -> None:
+        """Explain why the client's latest command is blocked, if it is still in flight."""
+        if self._latest(client).ended is None:
+            self._latest(client).waiting = text
+
+    def _latest(self, client: Client) -> Command:
+        return [each for each in self.transcript.commands if each.client == client.name][-1]
+
+    # --- faults
+
+    def announce(self, title: str, text: str, *, is_fault: bool = True) -> None:
+        """Add a notice to the transcript."""
+        self.transcript.notices.append(
+            Notice(title=title, text=text, position=next(self._positions),
+                   time_ns=self._stage.now(), is_fault=is_fault)
+        )  # fmt: skip
+
+    def note(self, what: What) -> None:
+        """Record an event in the history."""
+        self._stage.recorder.note(what, self._stage.now())
+
+    def began(self, fault: str, **did: Any) -> None:
+        """Record that a fault began; each kind occurs once. `did`: describes the fault."""
+        number = self._numbers[fault] = len(self._numbers) + 1
+        self.note(FaultBegan(fault=fault, number=number, did=did))
+
+    def ended(self, fault: str, *, effective: bool, **effect: Any) -> None:
+        """Record that a fault ended, with its measured effect."""
+        number = self._numbers[fault]
+        self.note(FaultEnded(fault=fault, number=number, effective=effective, effect=effect))
+
+
+def _as_text(reply: Any) -> str:
+    if isinstance(reply, list):
+        return f"[{', '.join(map(_as_text, reply))}]"
+    return "(nil)" if reply is None else str(reply)
+
 
 TIMEOUT_S = 30.0
 POLL_S = 0.01

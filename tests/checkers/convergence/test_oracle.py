@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from harness.checkers import convergence, linearizability
-from harness.checkers.convergence.subset_sums import SubsetSums
+from harness.checkers.convergence.counters import SubsetSums
 from harness.history import History, Op
 from harness.history.operations import Pair
 from harness.models import counter

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.isolation import LEVELS, fewest
+from harness.checkers.isolation import LEVELS, checker
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.judge import Judge
 from harness.checkers.isolation.observed import observe
@@ -179,8 +179,8 @@ def test_to_leave_out_what_is_in_vain_is_not_quadratic(count: int, needed: int) 
         tried.append(len(parts))
         return wanted <= {*parts}
 
-    assert {*fewest.fewest(range(count), suffice)} == wanted
-    assert sum(tried) <= fewest.TRIED_MAX + fewest.ROUNDS_MAX * count
+    assert {*checker.fewest(range(count), suffice)} == wanted
+    assert sum(tried) <= checker.TRIED_MAX + checker.ROUNDS_MAX * count
 
 
 KEYS = range(3000)

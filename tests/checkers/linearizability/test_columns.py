@@ -22,7 +22,7 @@ from harness.checkers.linearizability.checker import (
 from harness.history import History, Op
 from harness.history.columns import DIFFERED, OPEN, Columns, columns_of, rows_by_key
 from harness.models.base import INCONSISTENT, Model
-from harness.models.fifo import FifoQueue
+from harness.models.containers import FifoQueue
 from harness.models.list_append import ListAppend
 from harness.models.register import CasRegister, Register
 from harness.native import _core

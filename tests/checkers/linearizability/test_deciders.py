@@ -10,8 +10,8 @@ from harness.checkers.linearizability import deciders
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget
 from harness.checkers.linearizability.problem import Keys, Problem
+from harness.models.containers import FifoQueue
 from harness.models.counter import Counter
-from harness.models.fifo import FifoQueue
 from harness.models.list_queue import ListQueue
 from harness.models.register import Register
 

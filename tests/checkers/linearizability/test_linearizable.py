@@ -18,9 +18,9 @@ from harness.checkers.linearizability.checker import (
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 from harness.models.base import INCONSISTENT
+from harness.models.containers import PriorityQueue
 from harness.models.counter import Counter
 from harness.models.list_append import ListAppend
-from harness.models.priority_queue import PriorityQueue
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
 from tests.support.brute_force import linearizable as brute_force

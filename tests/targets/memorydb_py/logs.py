@@ -7,7 +7,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from harness.simulation.process import Process
 from harness.simulation.world import World
 from targets.memorydb_py.log.client import LogClient

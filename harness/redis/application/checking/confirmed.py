@@ -7,7 +7,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.confirmation_events import Replayed
+from harness.history.application_events import Replayed
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.redis.application.checking.formatting import describe_command, describe_reply

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.application_events import Outcome, ReplayedReply
 from harness.history.columns import freeze
-from harness.history.confirmation_events import Outcome, ReplayedReply
 from harness.history.script_events import ScriptCall, decoded_call, encoded_call
 from harness.redis.application.checking.execution import Savepoint, tried
 from harness.redis.application.checking.model import Keyspace, ServerModel

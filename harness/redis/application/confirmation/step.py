@@ -13,8 +13,7 @@ from typing import Final
 
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.errors import HarnessError
-from harness.history.application_events import TrafficSeen
-from harness.history.confirmation_events import Replayed, ReplayedReply
+from harness.history.application_events import Replayed, ReplayedReply, TrafficSeen
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.search import Found

@@ -1,8 +1,8 @@
-"""Recording: what an application says to a database, as operations of a history.
+"""Recording: turns an application's traffic into the operations of a history.
 
-`frames` is the file that the recorder in a link writes, and `operations` reads it: `conversations`
-finds the reply to each command, `sessions` what earlier commands of a connection decide of later
-ones, `performed` what was done to which keys, `grouping` which keys belong together, and `roles`
-which reads were a replica's. `ordering` puts them in order of time. `values` has the long words,
-which `shortening` takes out of a judged history. `server` is what is asked of a server's model.
+`frames` is the file that the recorder in a link writes, and `operations` reads it. `conversations`
+matches replies with commands, `sessions` tracks the state of each connection, `performed` collects
+the operations and their keys, and `roles` identifies reads at replicas. `ordering` groups the
+operations by key and sorts them by time. `values` holds long arguments, which `compaction` removes
+from a checked history. `server` is the interface of a server's model.
 """

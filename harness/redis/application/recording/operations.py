@@ -20,10 +20,9 @@ from harness.redis.application.recording import frames
 from harness.redis.application.recording.conversations import Conversation, Exchange
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import HEAD_BYTES, HEARD, REPLY, REQUEST, Batch
-from harness.redis.application.recording.grouping import grouped, looked_into
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
 from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, Monitored
-from harness.redis.application.recording.ordering import Operations
+from harness.redis.application.recording.ordering import Operations, grouped, looked_into
 from harness.redis.application.recording.performed import ANY, Collected, Performed
 from harness.redis.application.recording.roles import Primaries, find_replicas
 from harness.redis.application.recording.sampling import Sampler, StreamingCheck

@@ -1,20 +1,95 @@
-"""What connections did, as invocations and completions in order of time.
+"""Turns the collected operations into invocations and completions, by key group and in time order.
 
-There are too many to keep each as two operations, so these are made while they are taken.
+There are too many operations to store each as two events, so the events are generated lazily.
 """
 
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
+from itertools import accumulate
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from harness.history.application_events import VERIFIED
 from harness.history.operations import Op
 from harness.redis.application.recording.keys import Keys
-from harness.redis.application.recording.performed import ANY, Performed
-from harness.redis.application.recording.values import Values
+from harness.redis.application.recording.performed import ANY, Collected, Performed, Sweep
+from harness.redis.application.recording.values import Values, has_long, takes_whole
+
+# FLUSHALL as one operation would join all keys of a recording into one group, which no search could
+# check. So each group gets an operation of its own. That checks slightly less: not that all keys
+# vanished at the same moment. A test suite flushes after each test, so a group gets only the
+# flushes just before, during and just after its other operations; the rest leave it as empty as it
+# was.
+
+
+def looked_into(keys: Keys, made: Collection[Performed]) -> dict[int, bool]:
+    """Return the groups that have long words, and whether a command looked into values of them: the
+    digests of these would not do."""
+    found = {keys.first(each.keys[0]): False for each in made if has_long(each.words)}
+    if found:
+        for each in made:
+            group = keys.first(each.keys[0])
+            if found.get(group) is False and each.type != "fail" and not takes_whole(each.words):
+                found[group] = True
+    return found
+
+
+def grouped(collected: Collected) -> list[Performed]:
+    """Find the groups of keys, and return the operations on them."""
+    collected.clear_up()
+    keys = collected.keys
+    made = [each for each in collected.operations if each.keys]
+    for each in made:
+        if len(each.keys) > 1:
+            keys.join(each.keys)
+    if collected.sweeps:  # those of a transaction come first, or its commands are not followed
+        made = [*_swept(collected, made), *made]
+    return made
+
+
+def _swept(collected: Collected, made: Sequence[Performed]) -> Iterator[Performed]:
+    """Yield the operations on whole databases, one for each group that they concern."""
+    keys = collected.keys
+    members: dict[int, list[int]] = {}
+    for key in range(len(keys.names)):
+        members.setdefault(keys.first(key), []).append(key)
+    of_database: dict[int, _Sweeps] = {}
+    wanted: dict[int, set[int]] = {group: set() for group in members}
+    for group in members:
+        database = keys.names[group][0]
+        if database not in of_database:
+            of_database[database] = _Sweeps(collected.sweeps, database)
+    for each in made:
+        group = keys.first(each.keys[0])
+        wanted[group].update(of_database[keys.names[group][0]].beside(each))
+    for group, numbers in wanted.items():
+        sweeps = of_database[keys.names[group][0]]
+        for sweep in (*(sweeps.certain[n] for n in sorted(numbers)), *sweeps.late):
+            yield replace(sweep, keys=tuple(members[group]))
+
+
+class _Sweeps:
+    """What concerned all keys of a database. `certain`: what did so, in order of invocation;
+    `late`: what may do so at any later time."""
+
+    def __init__(self, sweeps: Iterable[Sweep], database: int) -> None:
+        its = [s.done for s in sweeps if s.databases is None or database in s.databases]
+        self.certain = sorted((s for s in its if s.type == "ok"), key=lambda each: each.called)
+        self.late = [s for s in its if s.type == "info"]
+        self._calls = [sweep.called for sweep in self.certain]
+        self._ends = list(accumulate((sweep.returned for sweep in self.certain), max))
+
+    def beside(self, made: Performed) -> range:
+        """Return which of `certain` came last before an operation, during it, and first after."""
+        before = bisect_left(self._ends, made.called) - 1
+        after = bisect_right(self._calls, made.returned)
+        return range(max(0, before), min(after + 1, len(self.certain)))
+
 
 CONNECTIONS_MAX: Final = 1_000_000  # `process % CONNECTIONS_MAX` is the connection
 

@@ -20,11 +20,11 @@ from harness.history.script_events import (
     LIBRARIES_KEY,
     may_raise,
 )
-from harness.redis.application.recording import libraries
+from harness.redis.application.recording import scripts
 from harness.redis.application.recording.conversations import Exchange, Trace
 from harness.redis.application.recording.keys import Keys
 from harness.redis.application.recording.listings import LISTING, SCAN, Iterations
-from harness.redis.application.recording.replies import Replies, shaped
+from harness.redis.application.recording.replies import Replies, misshapen, shaped
 from harness.redis.application.recording.scripts import (
     BY_TEXT,
     FLUSHALL,
@@ -34,7 +34,6 @@ from harness.redis.application.recording.scripts import (
 )
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.sessions import Sent, Session, Watch
-from harness.redis.application.recording.shapes import misshapen
 from harness.redis.application.recording.values import LONG, Long, commands_in, with_long, word_of
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
 from harness.redis.resp import Command, decode, error_text
@@ -354,8 +353,8 @@ class Collected:
     ) -> None:
         """Note a command FUNCTION that changes or lists the libraries."""
         action = words[1].upper()
-        if action in libraries.CHANGING and _may_have_happened(exchange.reply, place):
-            change = libraries.change_of(words)
+        if action in scripts.CHANGING and _may_have_happened(exchange.reply, place):
+            change = scripts.change_of(words)
             use = Use("other" if change is None else "write", self._libraries(), True, True)
             made = _performed(use, change or ("FUNCTION", word_of(action)), session, exchange)
             made.type, made.reply = ("ok", "OK") if exchange.reply else ("info", None)
@@ -364,14 +363,14 @@ class Collected:
             period = _period(session, exchange)
             if action == b"LOAD":
                 sha, functions = self.scripts.learn(words[-1]), self._server.functions_in(words[-1])
-                self.scripts.loads.append(libraries.Load(period, sha, functions))
+                self.scripts.loads.append(scripts.Load(period, sha, functions))
             elif action == b"RESTORE":
-                self.scripts.loads.append(libraries.Load(period, None, None))
-        elif tuple(map(bytes.upper, words)) == libraries.LISTING and place is None:
-            reply = libraries.listed(exchange.reply and decode(exchange.reply))
+                self.scripts.loads.append(scripts.Load(period, None, None))
+        elif tuple(map(bytes.upper, words)) == scripts.LISTING and place is None:
+            reply = scripts.listed(exchange.reply and decode(exchange.reply))
             if reply is not None:
                 use = Use("read", self._libraries(), False)
-                made = _performed(use, tuple(map(word_of, libraries.LISTING)), session, exchange)
+                made = _performed(use, tuple(map(word_of, scripts.LISTING)), session, exchange)
                 self.operations.append(replace(made, reply=reply))
 
     def _libraries(self) -> tuple[int, ...]:
@@ -518,9 +517,9 @@ class Collected:
         }
 
 
-def _period(session: Session, exchange: Exchange) -> libraries.Period:
+def _period(session: Session, exchange: Exchange) -> scripts.Period:
     returned = math.inf if exchange.reply is None else exchange.returned
-    return libraries.Period(session.node, exchange.called, returned)
+    return scripts.Period(session.node, exchange.called, returned)
 
 
 def _probable_keys(name: bytes, words: Command) -> Command:

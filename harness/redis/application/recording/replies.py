@@ -1,15 +1,16 @@
-"""Replies in the form of histories, of which long ones that are equal are one object.
+"""Converts replies to the form that histories store, and validates their shapes.
 
-Who asks for a list again and again mostly gets the same elements, thousands of them each time. They
-are read once, and take memory once.
+Equal long replies share one object. A client that polls a list mostly gets the same thousands of
+elements each time; they are parsed and stored once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from sys import intern
 from typing import Any, Final
 
+from harness.history.operations import wrong_reply
 from harness.redis.application.recording.server import Server
 from harness.redis.resp import decode
 
@@ -57,3 +58,43 @@ class Replies:
             known = shared(self._server.reply_to(f, words, shaped(name, decode(data))))
             self._long[data, words] = known
         return known
+
+
+# The expected shapes of replies that are taken apart before a model compares them. A server, or a
+# proxy that mixes up the replies to a pipeline, may send any other shape. That is an incorrect
+# reply, whatever the keys hold.
+
+SHOWN: Final = 60  # characters of a wrong reply
+
+
+def _is_number(reply: Any) -> bool:
+    return type(reply) is int
+
+
+def _are_names(reply: Any) -> bool:
+    return type(reply) is list and all(type(name) is bytes for name in reply)
+
+
+def _is_step(reply: Any) -> bool:
+    """Return whether it is a cursor, with names."""
+    is_pair = type(reply) is list and len(reply) == 2
+    return is_pair and type(reply[0]) is bytes and _are_names(reply[1])
+
+
+_SHAPES: Final[Mapping[bytes, Callable[[Any], bool]]] = {
+    b"DBSIZE": _is_number,
+    b"EXEC": lambda reply: reply is None or type(reply) is list,
+    b"KEYS": _are_names,
+    b"RANDOMKEY": lambda reply: reply is None or type(reply) is bytes,
+    b"SCAN": _is_step,
+    b"WAIT": _is_number,
+}
+
+
+def misshapen(name: bytes, reply: Any, data: bytes) -> str | None:
+    """Return the error of an operation whose reply, which is no error, has a shape that its command
+    never gives; else None. `name`: in capital letters. `data`: the reply as it came."""
+    if _SHAPES[name](reply):
+        return None
+    shown = " ".join(data[:SHOWN].decode("ascii", "backslashreplace").split())
+    return wrong_reply(f"{name.decode()} returned {shown}")

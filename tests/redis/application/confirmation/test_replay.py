@@ -11,8 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.history.application_events import TrafficSeen
-from harness.history.confirmation_events import Replayed
+from harness.history.application_events import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
 from harness.history.record import Results
 from harness.history.script_events import ScriptCall, encoded_call

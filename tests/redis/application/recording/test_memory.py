@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.history.files import encode, read_history
-from harness.redis.application.recording.interning import InterningDecoder
+from harness.redis.application.recording.compaction import InterningDecoder
 from tests.redis.application.recording.conversation import MS, Tape, bulk
 
 

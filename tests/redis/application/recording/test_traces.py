@@ -16,8 +16,8 @@ from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.unnamed_keys import widen
 from harness.redis.application.recording import frames
+from harness.redis.application.recording.compaction import shorten
 from harness.redis.application.recording.monitor import Monitor
-from harness.redis.application.recording.shortening import shorten
 from harness.redis.resp import Error, encode
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call

@@ -6,7 +6,7 @@ import pytest
 
 from harness.errors import HistoryError
 from harness.history.files import encode, read_history
-from harness.redis.application.recording.shortening import shorten
+from harness.redis.application.recording.compaction import shorten
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.sequential import CommandModel
 from targets.engine.words import shortened

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from targets.memorydb_py.log.raft.replication import BUSY_BYTES
 from targets.memorydb_py.log.storage.records import TRAILER_BYTES

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.memorydb_py.log.raft.replication import BUSY_BYTES
 from targets.memorydb_py.log.store import Store
 from tests.targets.memorydb_py.log.test_interface import lead

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.redis.resp import RequestParser, pack
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.servers import session
 from targets.servers.session import UNSENT_BYTES_MAX
 from tests.support.exploration import seeds

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from harness.host import Disk
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.election import Election

@@ -10,7 +10,7 @@ import hiredis
 import pytest
 from redis.crc import key_slot
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.shards import CLOSED, LONG, QUIET, ROUNDS, SHORT, Shards
 

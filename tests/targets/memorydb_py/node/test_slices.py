@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.memorydb_py import entries
 from targets.memorydb_py.node.expiry import (
     EXPIRED_BYTES,

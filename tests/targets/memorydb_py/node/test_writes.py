@@ -11,7 +11,7 @@ import hiredis
 import pytest
 
 from harness.redis.resp import Error
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.engine.commands import COMMANDS
 from targets.engine.state import State
 from targets.engine.table import find

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.engine.python import PythonEngine
 from targets.engine.serialization.rdb import Malformed, crc64
 from targets.engine.serialization.rdb_file import Loader

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from harness.simulation.delays import Delays
+from harness.simulation.link import Delays
 from targets.engine.serialization.rdb_file import Loader, assemble
 from targets.memorydb_py.log import inspect, store
 from targets.memorydb_py.log.interface import Batch, Id, Refused
