@@ -128,7 +128,7 @@ def test_the_demo_ends_with_a_summary_and_links_its_reports(
 def test_an_unexpected_outcome_is_shown_as_it_happened(
     results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scenarios, "frozenset", lambda nodes: frozenset(), raising=False)
+    monkeypatch.setattr(scenarios, "ISOLATE_PRIMARY", {})
     assert demo.run(results, None) == 1  # without the partition, the write is replicated
     page = text_of(results / "demo.html")
     assert "The demo had an unexpected outcome." in page

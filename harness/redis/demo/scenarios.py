@@ -31,6 +31,7 @@ from harness.workloads.base import ScriptContext
 
 WAIT_MS = 500
 FOREVER = 0  # as the timeout of WAIT
+ISOLATE_PRIMARY = {"n2": frozenset({"n1"}), "n3": frozenset({"n1"})}
 
 
 class LostRead(Script):
@@ -47,7 +48,7 @@ class LostRead(Script):
         await _write_and_wait(story, a, 1, 2, FOREVER, asyncio.Event())
 
         story.began("partition", kind="n1 to n2 and n3")
-        await env.network.apply({"n2": frozenset({"n1"}), "n3": frozenset({"n1"})})
+        await env.network.apply(ISOLATE_PRIMARY)
         story.announce("Partition", "the primary cannot reach its replicas")
         executed = asyncio.Event()
         writing = story.start(_write_and_wait(story, a, 2, 1, WAIT_MS, executed))
