@@ -14,9 +14,10 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any, Final
 
+from harness.compat.members import MEMBERS
 from harness.compat.old_names import ADAPTERS, MODULES, NAMES
 
-_MODULES_WITH_OLD_NAMES: Final = frozenset(name.partition(":")[0] for name in NAMES)
+_MODULES_WITH_OLD_NAMES: Final = frozenset(name.partition(":")[0] for name in (*NAMES, *MEMBERS))
 
 
 def install() -> None:
@@ -101,6 +102,9 @@ class _ExtendingLoader:
 
         self._loader.exec_module(module)
         module.__getattr__ = old_name  # type: ignore[method-assign]
+        if module.__name__ in MEMBERS:
+            name, restore = MEMBERS[module.__name__]
+            restore(getattr(module, name))
 
 
 def _resolve(old: str) -> Any:

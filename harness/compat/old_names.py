@@ -564,7 +564,6 @@ NAMES: Final = {
     "harness.workloads.base:Patient": "harness.compat.workloads:Patient",
     "harness.workloads.base:TellsTime": "harness.compat.workloads:TellsTime",
     "harness.workloads.base:UsesOtherKeys": "harness.compat.workloads:UsesOtherKeys",
-    "harness.workloads.base:log_claims": "harness.redis.bindings:log_claims",
     "harness.workloads.base:read_without": "harness.compat.workloads:read_without",
     "harness.workloads.driven:Driven": "harness.redis.application.workload:Driven",
     "harness.workloads.queue:ABORTED": "harness.redis.bindings.queue:ABORTED",

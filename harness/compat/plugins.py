@@ -31,7 +31,8 @@ def adapt(kind: str, plugin: type) -> type:
         from harness.compat.workloads import adapt_workload  # slow to import
 
         return adapt_workload(plugin)
-    if kind == "environment" and hasattr(plugin, "bus_address"):
+    has_only_bus = hasattr(plugin, "bus_address") and not hasattr(plugin, "declare_ports")
+    if kind == "environment" and has_only_bus:
         from harness.compat.environments import with_named_ports
 
         return with_named_ports(plugin)

@@ -48,6 +48,8 @@ class _Wrapper:
     their own `apply`, so any that the constructor creates get their Redis binding."""
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        # The built-in classes kept their names, so the import hook cannot substitute bindings.
+        Workload.__new__ = staticmethod(_new_workload)  # type: ignore[assignment]
         token = _wrapping.set(True)
         try:
             super().__init__(*arguments, **keywords)
@@ -71,10 +73,6 @@ def _wrapped(kind: type) -> type:
 
 def _new_workload(kind: type, /, *arguments: Any, **keywords: Any) -> Any:
     return object.__new__(_wrapped(kind) if _wrapping.get() else kind)
-
-
-# The built-in classes kept their names, so an import hook cannot substitute their bindings.
-Workload.__new__ = staticmethod(_new_workload)  # type: ignore[assignment]
 
 
 class _Defaults(Workload):

@@ -149,7 +149,7 @@ class RedisProbes(Probes):
         finally:
             await connection.close()
 
-    async def _with_primary(self, shard: Shard) -> Shard:
+    async def with_primary(self, shard: Shard) -> Shard:
         """Return the current state of a shard once it has a primary, or after a timeout."""
         deadline = self.run.env.now() + int(ASK_TIMEOUT_S * 1e9)
         while True:
@@ -232,7 +232,7 @@ class RedisProbes(Probes):
         run = self.run
         for each in self._database.topology().shards:
             if len(each.nodes) > 1:
-                shard = await self._with_primary(each)
+                shard = await self.with_primary(each)
                 keys = [key for key in run.keys if each.serves(slot_of(key))]
                 compared = await compare(
                     shard, keys, self._reader, lambda: run.env.now() / 1e9, gone=self._departed
@@ -262,7 +262,7 @@ class RedisProbes(Probes):
         for shard in self._database.topology().shards:
             if own := [key for key in keys if shard.serves(slot_of(key))]:
                 try:
-                    await self.ask_primary(await self._with_primary(shard), partial(_unlink, own))
+                    await self.ask_primary(await self.with_primary(shard), partial(_unlink, own))
                 except EnvironmentFailed as e:
                     count = counted(len(own), "test key")
                     self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
