@@ -75,7 +75,8 @@ class Both:
         reply = decode(self.redis.call(*words))
         if told:
             seen = freeze(MODEL.reply_to("write", words, shaped(words[0].encode(), reply)))
-            assert self.keyspace.execute("write", (words, seen, NOW, NOW + 1), True), (words, seen)
+            value = freeze(words), seen, NOW, NOW + 1
+            assert self.keyspace.execute("write", value, True), (words, seen)
         return reply
 
 
