@@ -100,7 +100,7 @@ def test_commands_print_by_echo_alone() -> None:
             "harness/environments/guard.py",
             "harness/__main__.py", "harness/printing.py",
                 "harness/environments/network/delay_line.py"}  # fmt: skip
-    others = {"harness/cli/text.py"}  # the progress line, and the stream itself
+    others = {"harness/cli/output/text.py"}  # the progress line, and the stream itself
     for path in [*ROOT.glob("harness/**/*.py"), *ROOT.glob("targets/**/*.py")]:
         text = path.read_text()
         if str(path.relative_to(ROOT)) in talk | others:
@@ -114,7 +114,7 @@ def test_commands_print_by_echo_alone() -> None:
 
 SCREEN = """
 import time
-from harness.cli.text import LiveLine
+from harness.cli.output.text import LiveLine
 from harness.printing import echo
 with LiveLine() as say:
     say("a long line of progress " * 20)

@@ -1,6 +1,6 @@
 """The command line: each command turns options into a spec, calls the pipeline and prints text.
 
-`text` prints runs and verdicts.
+`commands` lists the commands, and `output` has what they print and write.
 """
 
 from harness.cli.commands import cli, run_command

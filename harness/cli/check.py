@@ -17,12 +17,12 @@ from harness.checkers.history_files.initial_values import read_per_key
 from harness.checkers.history_files.model_matching import ALL, check_all, model_lines
 from harness.checkers.history_files.orders import orders
 from harness.checkers.isolation import LEVELS
-from harness.cli.check_output import Row, failed, print_csv, print_json, print_rows
 from harness.cli.completion import registered
 from harness.cli.mapping import field_options, mapping_options
+from harness.cli.output.checks import Row, failed, print_csv, print_json, print_rows
+from harness.cli.output.screen import VERBOSE
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
-from harness.cli.screen import VERBOSE
-from harness.cli.text import LiveLine
 from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import histories, is_run

@@ -13,8 +13,7 @@ from typing import Any
 import click
 
 from harness.cli.help import GroupedHelp, Row
-from harness.cli.screen import echo_prose
-from harness.cli.stdout import Lasting
+from harness.cli.output.screen import Lasting, echo_prose
 from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
 from harness.inputs import code as users_code
 from harness.printing import echo

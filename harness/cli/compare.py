@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from harness.cli import screen
+from harness.cli.output import screen
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
-from harness.cli.text import LiveLine
 from harness.errors import UsageError
 from harness.history.sentences import counted, listed
 from harness.report.overview import Test, differences, tests

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 
 from harness.cli.background import NAME
-from harness.cli.outputs import Outputs, output_options
+from harness.cli.output.results import Outputs, output_options
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
-from harness.cli.text import LiveLine
 from harness.results import find_run
 from harness.testing.launcher import end
 from harness.testing.state_file import find_database

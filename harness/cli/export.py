@@ -11,8 +11,8 @@ import click
 
 from harness import printing
 from harness.cli.mapping import field_options, mapping_options
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
-from harness.cli.text import LiveLine
 from harness.errors import HistoryError, UsageError
 from harness.formats import detect, read_files
 from harness.formats.exports import (

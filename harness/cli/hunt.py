@@ -20,12 +20,12 @@ from harness.campaigns.hunt.page import write_page
 from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD
 from harness.campaigns.workers import workers
-from harness.cli.hunt_output import HuntProgress, print_hunt
+from harness.cli.output.hunts import HuntProgress, print_hunt
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import SCHEDULER, Command, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import given_spec, read_application, read_faults, read_login
-from harness.cli.text import RESULTS, LiveLine
 from harness.errors import HarnessError, UsageError
 from harness.registry import load
 from harness.results import plan_run

@@ -13,13 +13,13 @@ from click.core import ParameterSource
 from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
 from harness.campaigns.workers import workers
-from harness.cli import screen
 from harness.cli.completion import registered, registered_list
-from harness.cli.outputs import Outputs, output_options
+from harness.cli.output import screen
+from harness.cli.output.results import Outputs, output_options
+from harness.cli.output.text import RESULTS, LiveLine
+from harness.cli.output.verdict import links
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER, Command
 from harness.cli.run import command as run_options
-from harness.cli.run_output import links
-from harness.cli.text import RESULTS, LiveLine
 from harness.errors import UsageError
 from harness.history.sentences import counted
 from harness.printing import COLOUR, Styled, echo, shown

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 
 from harness.campaigns.replay import Replay, replay
-from harness.cli import screen
+from harness.cli.output import screen
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
-from harness.cli.text import LiveLine
 from harness.history.record import Hashes
 from harness.history.sentences import listed
 from harness.printing import Styled, echo

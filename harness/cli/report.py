@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from harness import pipeline
+from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
-from harness.cli.text import LiveLine
 from harness.printing import echo, shown
 from harness.results import find_run
 

@@ -14,7 +14,8 @@ from harness import pipeline
 from harness.campaigns.repeat import run_seeds
 from harness.cli.completion import registered, registered_list
 from harness.cli.interrupts import Interrupts
-from harness.cli.outputs import Outputs, output_options
+from harness.cli.output.results import Outputs, output_options
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command, Number, Size, Time, Whole, tell
 from harness.cli.servers import (
     BINARY,
@@ -29,7 +30,6 @@ from harness.cli.servers import (
     USER,
     place_options,
 )
-from harness.cli.text import RESULTS, LiveLine
 from harness.errors import UsageError
 from harness.history.record import Results
 from harness.inputs.addresses import read

@@ -10,10 +10,10 @@ import click
 from harness.campaigns.journal import writing_to
 from harness.campaigns.selftest import NO_BUG, Search, SearchResult, Selftest, select_bugs
 from harness.campaigns.workers import workers
-from harness.cli import screen
-from harness.cli.hunt_output import print_bug, print_selftest
+from harness.cli.output import screen
+from harness.cli.output.hunts import print_bug, print_selftest
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import SCHEDULER, Command, Time
-from harness.cli.text import RESULTS, LiveLine
 from harness.errors import Interrupted
 from harness.printing import echo
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from harness.cli.output.text import RESULTS
 from harness.cli.parameters import Command
-from harness.cli.text import RESULTS
 from harness.errors import UsageError
 from harness.printing import echo
 

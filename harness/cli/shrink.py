@@ -7,10 +7,10 @@ from pathlib import Path
 import click
 
 from harness.campaigns.shrinking.shrink import Size, shrink
-from harness.cli import screen
+from harness.cli.output import screen
+from harness.cli.output.text import RESULTS, LiveLine
+from harness.cli.output.verdict import print_verdict
 from harness.cli.parameters import SYSTEM_OPTIONS, Command
-from harness.cli.run_output import print_verdict
-from harness.cli.text import RESULTS, LiveLine
 from harness.history.sentences import counted
 from harness.printing import echo
 from harness.results import find_run, plan_run

@@ -11,6 +11,7 @@ import click
 
 from harness.cli.background import NAME
 from harness.cli.completion import registered
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command
 from harness.cli.servers import (
     BINARY,
@@ -25,7 +26,6 @@ from harness.cli.servers import (
     USER,
     place_options,
 )
-from harness.cli.text import RESULTS, LiveLine
 from harness.errors import HarnessError
 from harness.history.sentences import did
 from harness.nemesis import catalogue

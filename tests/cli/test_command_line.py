@@ -17,7 +17,8 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from harness.cli import run_command, text
+from harness.cli import run_command
+from harness.cli.output import text
 from harness.redis.binaries import find_server
 from targets.replicated import operator
 from tests.conftest import processes_of

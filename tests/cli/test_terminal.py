@@ -26,10 +26,11 @@ from harness.campaigns.hunt.groups import PROGRESS, Group
 from harness.campaigns.matrix import run_matrix
 from harness.campaigns.selftest import SearchResult
 from harness.campaigns.workers import pack
-from harness.cli import interrupts, matrix, run_command, screen, text
-from harness.cli.hunt_output import HuntProgress, print_bug, print_hunt, print_selftest
-from harness.cli.outputs import Outputs
-from harness.cli.run_output import print_verdict
+from harness.cli import interrupts, matrix, run_command
+from harness.cli.output import screen, text
+from harness.cli.output.hunts import HuntProgress, print_bug, print_hunt, print_selftest
+from harness.cli.output.results import Outputs
+from harness.cli.output.verdict import print_verdict
 from harness.errors import UsageError
 from harness.history.record import Verdict
 from harness.results import Run, find_run

@@ -33,14 +33,14 @@ BANNED = {
 }
 # A name bound at import would use the real clock in a simulated run. Only the progress line may.
 NOT_BOUND = ("time", "random", "uuid", "secrets")
-PROGRESS = "harness/cli/text.py"
+PROGRESS = "harness/cli/output/text.py"
 # The folders of results are named by the real time, also those of simulated runs, and what is told
 # of finished runs has it.
 MAY_KNOW_THE_TIME = {
     "harness/environments/fault_proxy/certificates.py",
     "harness/results/runs.py",
     "harness/running/record.py",
-    "harness/cli/outputs.py",
+    "harness/cli/output/results.py",
     "harness/serve/live.py",
 }
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, Time
-from harness.cli.text import RESULTS, LiveLine
 from harness.printing import echo, shown
 from harness.redis.bench.measure import Plan, measure
 from harness.redis.bench.page import YES_NO

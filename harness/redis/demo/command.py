@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command
-from harness.cli.text import RESULTS, LiveLine
 from harness.redis.demo import run
 
 

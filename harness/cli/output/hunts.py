@@ -10,10 +10,10 @@ from harness.campaigns.hunt.campaign import HuntState
 from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
 from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.selftest import NO_BUG, SearchResult
-from harness.cli import screen
-from harness.cli.run_output import check_lines, print_checks
-from harness.cli.screen import closing, copyable, paragraph
-from harness.cli.text import LiveLine
+from harness.cli.output import screen
+from harness.cli.output.screen import closing, copyable, paragraph
+from harness.cli.output.text import LiveLine
+from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
 from harness.history.sentences import counted, listed
 from harness.printing import Styled, echo, shown

@@ -1,18 +1,16 @@
-"""Layout for terminals: labelled paragraphs wrapped at words, and the closing verdict.
-
-rich measures and wraps the text, but `harness.printing` prints it. Text from users and servers is
-therefore never parsed as markup, and its control characters are escaped.
-"""
+"""Terminal output: wrapped paragraphs, the closing verdict, and a stdout that survives `"""
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Sequence
-from typing import Final, TextIO
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, TextIO
 
 import click
 
+from harness.errors import HarnessError
 from harness.printing import COLOUR, Styled, as_shown, echo
 
 Line = Sequence[str | Styled]  # the arguments of `echo`
@@ -134,3 +132,34 @@ def echo_prose(text: str, *, err: bool = False) -> None:
         rows = wrapped(text, stream=stream)
     for row in rows:
         echo(row, err=err)
+
+
+class Lasting:
+    """Standard output that goes on if nobody reads it any more, as after `| head -1`: files and the
+    exit code are still wanted. Other failures raise `HarnessError`."""
+
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._stream, name)
+        return Lasting(found) if name == "buffer" else found  # where the encoding is ASCII
+
+    def write(self, text: str) -> int:
+        if text != "":  # click writes this to learn about the stream, and ignores errors then
+            with self._going_on():
+                self._stream.write(text)
+        return len(text)
+
+    def flush(self) -> None:
+        with self._going_on():
+            self._stream.flush()
+
+    @contextmanager
+    def _going_on(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as e:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), self._stream.fileno())
+            if not isinstance(e, BrokenPipeError):
+                raise HarnessError(f"cannot write to standard output: {e.strerror}") from e

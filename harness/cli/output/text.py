@@ -11,8 +11,8 @@ from unicodedata import combining, east_asian_width
 
 import click
 
-from harness.cli import screen
-from harness.cli.stdout import Lasting as Lasting  # was defined here
+from harness.cli.output import screen
+from harness.cli.output.screen import Lasting as Lasting  # was defined here
 from harness.printing import COLOUR as COLOUR  # was defined here
 from harness.printing import as_line
 from harness.printing import shown as shown  # was defined here

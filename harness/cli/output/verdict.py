@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from harness.cli import screen
-from harness.cli.screen import Line, closing, copyable, paragraph
+from harness.cli.output import screen
+from harness.cli.output.screen import Line, closing, copyable, paragraph
 from harness.history.record import Results, RunRecord, Verdict
 from harness.history.sentences import counted
 from harness.history.wording import named

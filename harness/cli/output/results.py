@@ -16,9 +16,9 @@ import click
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.cli import screen
-from harness.cli.run_output import links, print_line, print_verdict
-from harness.cli.screen import VERBOSE, closing, copyable
+from harness.cli.output import screen
+from harness.cli.output.screen import VERBOSE, closing, copyable
+from harness.cli.output.verdict import links, print_line, print_verdict
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import counted, listed

@@ -14,9 +14,9 @@ import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import holds, witness_size, witnesses
-from harness.cli import screen
-from harness.cli.run_output import check_counts, check_lines, print_checks
-from harness.cli.screen import closing, copyable, paragraph
+from harness.cli.output import screen
+from harness.cli.output.screen import closing, copyable, paragraph
+from harness.cli.output.verdict import check_counts, check_lines, print_checks
 from harness.history.record import Results
 from harness.history.sentences import counted
 from harness.printing import COLOUR, Styled, as_shown, echo, echo_data
