@@ -13,7 +13,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from harness.checkers.guarantees import applicable
+from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.history import events
@@ -112,7 +112,9 @@ def _confirmed(judged: Judged, say: Notify, replays: int) -> Judged:
     if workload.refuted(recorded) != refuted:
         return _confirmed(judge(folder, say), say, replays - 1)
     # The workload has cached the result of its search, which is still correct.
-    results = judge_recorded(recorded, applicable(judged.record, recorded), workload, (), say)
+    results = judge_recorded(
+        recorded, applicable_record(judged.record, recorded), workload, (), say
+    )
     results.warnings = judged.results.warnings
     folder.write_results(results)
     return replace(judged, results=results)
@@ -177,7 +179,7 @@ def _judged(folder: Run, say: Notify) -> Judged:
     record = whole(folder.read_record())
     workload = workload_of(record)
     recorded, warnings = _recorded(folder, record, workload)
-    results = judge_recorded(recorded, applicable(record, recorded), workload, warnings, say)
+    results = judge_recorded(recorded, applicable_record(record, recorded), workload, warnings, say)
     return Judged(folder, record, recorded, results, workload)
 
 

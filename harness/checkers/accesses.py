@@ -1,7 +1,7 @@
-"""The values that an operation wrote, read or removed, as far as its name and shape show.
+"""Infers from an operation's name and value which values it wrote, read or removed.
 
-This serves explanations only, never a verdict. An operation that is not understood here has no
-accesses, so nothing is said about it.
+The result is used only to explain violations, never to decide a verdict. An unrecognized operation
+has no accesses.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ REMOVALS: Final = frozenset({"pop", "dequeue", "remove", "remove-min", "pop-min"
 
 
 class Access(NamedTuple):
-    """What an operation did to one object.
+    """A read, write or removal of one object by an operation.
 
     Attributes:
         part: The key within a transaction; None for the only object of the operation.
@@ -36,10 +36,10 @@ class Access(NamedTuple):
 
 
 def accesses(f: str, value: Any) -> Iterator[Access]:
-    """Yield what an operation read, then what it wrote. `value`: as recorded, without its key."""
+    """Yield an operation's reads, then its writes. `value` is as recorded, without its key."""
     is_list = isinstance(value, list)
     if is_transaction(value):
-        yield from _steps(value)
+        yield from _transaction_accesses(value)
     elif is_list and value and isinstance(value[0], list | tuple) and _is_command(value[0]):
         return  # a command with its reply, which only its model understands
     elif f in READS:
@@ -79,15 +79,15 @@ def _is_command(arguments: Sequence[Any]) -> bool:
     return bool(arguments) and isinstance(arguments[0], str)
 
 
-def _steps(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
-    """Yield for each key what a transaction read of other ones, and what it left there."""
+def _transaction_accesses(steps: Sequence[Sequence[Any]]) -> Iterator[Access]:
+    """Yield a transaction's external reads, then its final writes to each key."""
     wrote: dict[Any, list[Access]] = {}
-    for what, name, value in steps:
+    for action, name, value in steps:
         key = freeze(name)
-        if what in ("r", "read"):
+        if action in ("r", "read"):
             if key not in wrote or wrote[key][-1].collection:  # else it reads its own write
                 yield Access(key, value, isinstance(value, list), read=True)
-        elif what == "append":
+        elif action == "append":
             wrote.setdefault(key, []).append(Access(key, value, collection=True, read=False))
         else:
             wrote[key] = [Access(key, value, collection=False, read=False)]

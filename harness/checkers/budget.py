@@ -1,4 +1,4 @@
-"""The time and the memory that a check may take."""
+"""Time and memory limits for checkers."""
 
 from __future__ import annotations
 
@@ -12,26 +12,33 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final
 
-LOOKS_S: Final = 0.02  # between two looks at the memory
-AGAIN_S: Final = 0.5  # between two interruptions
-GRACE: Final = 1.1  # what a search of the native core, which ends by itself, may take more
+POLL_INTERVAL_S: Final = 0.02
+REPEAT_INTERRUPT_S: Final = 0.5  # until a swallowed interrupt is raised again
+# A native search stops by itself at the limit. This factor gives it time to do so before it is
+# interrupted.
+GRACE: Final = 1.1
 
 
-class Spent(BaseException):
-    """What was given for a check is used up: `time` or `memory`. As it may be raised in a model of
-    the user's, `except Exception` must not swallow it."""
+class BudgetExceeded(BaseException):
+    """A check has exceeded its limit. The argument is `time` or `memory`.
+
+    This is a `BaseException` because it may be raised inside a user's model, where `except
+    Exception` must not swallow it.
+    """
 
 
 class Meter:
-    """Tells whether this process has used more than it was given since the meter was made. None: no
-    limit. Memory is the resident set."""
+    """Measures the elapsed time and the growth of resident memory against limits.
+
+    Both are counted from the meter's creation. A limit of None is unlimited.
+    """
 
     def __init__(self, seconds: float | None = None, bytes_: int | None = None) -> None:
         self._began = time.monotonic()
         self._seconds = seconds
         self._bytes = bytes_
-        self._before = _resident() if bytes_ is not None else 0
-        self._looked = 0.0
+        self._before = _resident_bytes() if bytes_ is not None else 0
+        self._polled_at = 0.0
         self._used = 0
 
     def seconds_left(self) -> float | None:
@@ -39,23 +46,23 @@ class Meter:
         return None if self._seconds is None else self._began + self._seconds - time.monotonic()
 
     def over(self, grace: float = 1.0) -> str | None:
-        """Return `time` or `memory` if more than `grace` times that is used, else None."""
+        """Return `time` or `memory` if its use exceeds `grace` times the limit, else None."""
         now = time.monotonic()
         if self._seconds is not None and now - self._began > grace * self._seconds:
             return "time"
         if self._bytes is None:
             return None
-        if now > self._looked + LOOKS_S:
-            self._looked, self._used = now, _resident() - self._before
+        if now > self._polled_at + POLL_INTERVAL_S:
+            self._polled_at, self._used = now, _resident_bytes() - self._before
         return "memory" if self._used > grace * self._bytes else None
 
 
 class limited:
-    """A context that raises `Spent` in the code inside soon after it has used more than it was
-    given. Only the main thread can be interrupted.
+    """A context manager that raises `BudgetExceeded` in its body soon after a limit is exceeded.
 
-    Code of this file, and what it calls, is never interrupted: else the limit of one check might
-    stand for ever, and end others.
+    It uses SIGALRM, so it can interrupt only the main thread. Code in this file, and code called
+    from it, is never interrupted: an interrupted `__exit__` would leave the timer running and abort
+    later checks.
     """
 
     def __init__(self, seconds: float | None, bytes_: int | None) -> None:
@@ -65,46 +72,49 @@ class limited:
 
     def __enter__(self) -> Meter:
         if not self._unlimited and threading.current_thread() is threading.main_thread():
-            told = sys.unraisablehook
-            handler: Any = signal.signal(signal.SIGALRM, self._look)
-            timer = signal.setitimer(signal.ITIMER_REAL, LOOKS_S, LOOKS_S)
-            self._before = handler, timer, told
-            sys.unraisablehook = _ignoring(told)
+            previous_hook = sys.unraisablehook
+            handler: Any = signal.signal(signal.SIGALRM, self._on_timer)
+            timer = signal.setitimer(signal.ITIMER_REAL, POLL_INTERVAL_S, POLL_INTERVAL_S)
+            self._before = handler, timer, previous_hook
+            sys.unraisablehook = _ignoring_interrupts(previous_hook)
         return self._meter
 
     def __exit__(self, *_: object) -> None:
         if self._before is not None:
-            handler, timer, told = self._before
-            sys.unraisablehook = told
+            handler, timer, previous_hook = self._before
+            sys.unraisablehook = previous_hook
             signal.setitimer(signal.ITIMER_REAL, *timer)
             signal.signal(signal.SIGALRM, handler)
 
-    def _look(self, number: int, frame: FrameType | None) -> None:
+    def _on_timer(self, number: int, frame: FrameType | None) -> None:
         while frame is not None:
             if frame.f_code.co_filename == __file__:
-                return  # it looks again soon
+                return  # the timer fires again soon
             frame = frame.f_back
         if (what := self._meter.over(GRACE)) is not None:
-            signal.setitimer(signal.ITIMER_REAL, AGAIN_S, AGAIN_S)  # if this one is swallowed
-            raise Spent(what)
+            signal.setitimer(signal.ITIMER_REAL, REPEAT_INTERRUPT_S, REPEAT_INTERRUPT_S)
+            raise BudgetExceeded(what)
 
 
-def _ignoring(told: Callable[[Any], object]) -> Callable[[Any], object]:
-    """Return a hook that says nothing of an interruption that met a finalizer, which swallows it:
-    another comes."""
+def _ignoring_interrupts(previous_hook: Callable[[Any], object]) -> Callable[[Any], object]:
+    """Return an unraisable hook that ignores `BudgetExceeded`.
+
+    An interrupt that is raised inside a finalizer is swallowed. That needs no report, because the
+    timer raises another.
+    """
 
     def ignore(error: Any) -> None:
-        if not isinstance(error.exc_value, Spent):
-            told(error)
+        if not isinstance(error.exc_value, BudgetExceeded):
+            previous_hook(error)
 
     return ignore
 
 
-def _resident() -> int:
-    """Return the resident memory in bytes; where only the most so far is known, that."""
+def _resident_bytes() -> int:
+    """Return the resident memory in bytes, or the peak on systems without /proc."""
     try:
         with open("/proc/self/statm", "rb") as file:
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
-        most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return most if sys.platform == "darwin" else most * 1024
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024

@@ -29,8 +29,7 @@ _NUMBER: Final = re.compile(r"\d+")
 
 
 class FaultCount(msgspec.Struct):
-    """The numbers of faults of a kind that were injected, were skipped, failed to be injected, and
-    had a measured effect."""
+    """The faults of one kind, counted by outcome. `effective` ones had a measured effect."""
 
     injected: int = 0
     skipped: int = 0
@@ -39,15 +38,19 @@ class FaultCount(msgspec.Struct):
 
 
 class Coverage:
-    """The claim that a run tested enough.
+    """Checks that a run tested enough.
 
-    `minimum`: by kind of operation, the successes on the primary needed before the final reads.
-    `faults`: the required kinds of fault, each of which must have had an effect. `drawn`: nobody
-    asked for these kinds in particular, so one that could never be injected does not matter if
-    another had an effect. `final`: whether the workload has final reads. `least_ok`: how many
-    operations must succeed in all; `least_faults`: how many faults of a kind must have an effect.
-    `tested`: what was tested, as the faults are named by what they did. `untested`: what else the
-    user named and the run did not test, in words.
+    Args:
+        minimum: For each kind of operation, the required number of successes on the primary before
+            the final reads.
+        faults: The fault kinds that must each have an effect.
+        final: The workload has final reads.
+        random_faults: The user did not choose the fault kinds, so a kind that was always skipped is
+            acceptable if another kind had an effect.
+        min_ok: The required total of successful operations.
+        min_faults: The required number of effective faults, by kind.
+        tested: The run's scope, used to name faults by their actual effect.
+        untested: Descriptions of anything else that the user requested and the run did not test.
     """
 
     def __init__(
@@ -56,18 +59,18 @@ class Coverage:
         minimum: Mapping[str, int],
         faults: Sequence[str],
         final: bool,
-        drawn: bool = False,
-        least_ok: int = 0,
-        least_faults: Mapping[str, int] | None = None,
+        random_faults: bool = False,
+        min_ok: int = 0,
+        min_faults: Mapping[str, int] | None = None,
         tested: Scope | None = None,
         untested: Iterable[str] = (),
     ) -> None:
         self._minimum = dict(minimum)
         self._faults = list(faults)
-        self._drawn = drawn
+        self._random_faults = random_faults
         self._final = final
-        self._least_ok = least_ok
-        self._least_faults = dict(least_faults or {})
+        self._min_ok = min_ok
+        self._min_faults = dict(min_faults or {})
         self._tested = tested
         self._untested = list(untested)
 
@@ -77,8 +80,8 @@ class Coverage:
         omitted = sum(omitted_operations(recorded).values())
         ok = omitted + sum(c.get("ok", 0) for c in counts.values())
         missing = [
-            *_what_went_wrong(recorded),
-            *self._below_what_is_required(ok, faults, recorded),
+            *_run_problems(recorded),
+            *self._unmet_requirements(ok, faults, recorded),
             *self._rare_operations(recorded),
             *self._faults_without_effect(faults, recorded),
             *self._untested,
@@ -94,8 +97,8 @@ class Coverage:
         if omitted:
             evidence["succeeded_but_not_stored"] = omitted
         if missing:
-            told = "; ".join(missing)
-            missing += [why for why in _crash_of_a_client(recorded) if why not in told]
+            reported = "; ".join(missing)
+            missing += [why for why in _client_exception(recorded) if why not in reported]
             return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
         why = f"{counted(ok, 'operation')} succeeded"
         if faults:
@@ -108,33 +111,33 @@ class Coverage:
             )
         return Verdict(valid=True, why=why, evidence=evidence)
 
-    def _below_what_is_required(
+    def _unmet_requirements(
         self, ok: int, faults: Mapping[str, FaultCount], recorded: Recorded
     ) -> Iterator[str]:
-        if ok < self._least_ok:
-            why = why_no_more(recorded.pairs)
+        if ok < self._min_ok:
+            why = most_common_failure(recorded.pairs)
             yield (
-                f"only {counted(ok, 'operation')} succeeded, but --require-ok is {self._least_ok}: "
+                f"only {counted(ok, 'operation')} succeeded, but --require-ok is {self._min_ok}: "
                 f"{why}"
             )
-        for kind, least in self._least_faults.items():
+        for kind, required in self._min_faults.items():
             effective = faults.get(kind, FaultCount()).effective
-            if effective < least:
+            if effective < required:
                 yield (
                     f"only {counted(effective, f'{kind} fault')} had an effect, but "
-                    f"--require-fault asks for {least}"
+                    f"--require-fault asks for {required}"
                 )
 
     def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
         final = recorded.final_index
         tried = [p for p in recorded.primary_pairs if final is None or p.invoke.index < final]
         counts = count_operations(tried)
-        rare: dict[str, list[str]] = {}  # by why they are
+        rare: dict[str, list[str]] = {}  # grouped by reason
         for f, needed in self._minimum.items():
             succeeded = counts.get(f, {}).get("ok", 0)
             if succeeded < needed:
-                why = why_no_more([p for p in tried if p.invoke.f == f])
-                why = "" if CRASHED in why else f": {why}"  # a crash is told once, in the end
+                why = most_common_failure([p for p in tried if p.invoke.f == f])
+                why = "" if CRASHED in why else f": {why}"  # `check` reports a crash once
                 count = (
                     f"only {counted(succeeded, f'{f} operation')}"
                     if succeeded
@@ -147,7 +150,7 @@ class Coverage:
     def _faults_without_effect(
         self, faults: Mapping[str, FaultCount], recorded: Recorded
     ) -> Iterator[str]:
-        excused = self._drawn and any(count.effective for count in faults.values())
+        excused = self._random_faults and any(count.effective for count in faults.values())
         for kind in self._faults:
             count = faults.get(kind, FaultCount())
             only_skipped = count.skipped > 0 and not count.injected and not count.failed
@@ -165,18 +168,20 @@ class Coverage:
                 "healed"
             )
         elif self._final and final is not None:
-            unread = _unread(recorded, final)
+            unread = _keys_without_final_read(recorded, final)
             if unread:
                 reads = [p for p in recorded.pairs if p.invoke.index >= final]
                 keys = counted(len(unread), "key")
-                yield f"no final read succeeded for {keys}: {why_no_more(reads)}"
+                yield f"no final read succeeded for {keys}: {most_common_failure(reads)}"
         if not recorded.events.of(Ended):
             yield "the run did not complete"
 
 
-def why_no_more(pairs: Sequence[Pair]) -> str:
-    """Return how most of those operations ended that did not succeed. Errors that differ in numbers
-    only, as those of ports, are one."""
+def most_common_failure(pairs: Sequence[Pair]) -> str:
+    """Describe the most common error among unsuccessful operations.
+
+    Errors that differ only in numbers, such as ports, count as the same error.
+    """
     reasons = [
         "no reply before the run ended" if p.done is None else p.done.error or "unknown outcome"
         for p in pairs
@@ -184,15 +189,18 @@ def why_no_more(pairs: Sequence[Pair]) -> str:
     ]
     if not reasons:
         return "no more operations were attempted; increase --time-limit or --rate"
-    alike = Counter(_NUMBER.sub("0", reason) for reason in reasons)
-    most, count = alike.most_common(1)[0]
-    example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == most)
+    by_pattern = Counter(_NUMBER.sub("0", reason) for reason in reasons)
+    pattern, count = by_pattern.most_common(1)[0]
+    example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == pattern)
     return f"{count:,} of {counted(len(pairs), 'attempt')} ended with: {example}"
 
 
 def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str:
-    """Return the last reason that is known, after a colon: why healing or injecting failed, what
-    was measured instead of an effect, or why faults were skipped if none was injected."""
+    """Return `: reason` for a fault kind that had no effect, or "" if no reason is known.
+
+    In order of preference: why healing failed, why injection failed, what was measured, or why the
+    faults were skipped.
+    """
     faults = [pair for pair in recorded.events.faults() if pair[0].what.fault == kind]
     reasons = [began.what.skipped for began, _ in faults] if not count.injected else []
     reasons += [measured(ended.what.effect) for _, ended in faults if ended is not None]
@@ -206,15 +214,16 @@ def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str
     return next((f": {reason}" for reason in reversed(reasons) if reason), "")
 
 
-def _crash_of_a_client(recorded: Recorded) -> Iterator[str]:
-    """Yield the first error in the workload's own code, which is why operations are missing."""
+def _client_exception(recorded: Recorded) -> Iterator[str]:
+    """Yield the first exception in the workload's own code, which explains missing operations."""
     errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
     first = next((each for each in errors if CRASHED in each), None)
     if first is not None:
         yield first[first.index(CRASHED) :]
 
 
-def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
+def _run_problems(recorded: Recorded) -> Iterator[str]:
+    """Yield the problems that make a run inconclusive without being violations."""
     for event in recorded.events.of(Settled):
         if event.error is not None:
             yield (
@@ -240,7 +249,7 @@ def _what_went_wrong(recorded: Recorded) -> Iterator[str]:
 
 
 def missing_operations(recorded: Recorded) -> Iterator[str]:
-    """Yield what is missing from a history whose lines are numbered from 0 without a gap."""
+    """Describe the gaps in a history, whose lines should be numbered consecutively from 0."""
     expected = 0
     for op in recorded.history:
         if op.index != expected:
@@ -250,8 +259,8 @@ def missing_operations(recorded: Recorded) -> Iterator[str]:
         expected = op.index + 1
 
 
-def _unread(recorded: Recorded, final: int) -> set[Hashable]:
-    """Return the keys whose final reads on the primary were never answered."""
+def _keys_without_final_read(recorded: Recorded, final: int) -> set[Hashable]:
+    """Return the keys for which no final read on the primary succeeded."""
     reads = [
         p
         for p in recorded.pairs

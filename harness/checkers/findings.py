@@ -28,21 +28,28 @@ from harness.violations.wording import (
 )
 
 __all__ = [
-    "Finding", "Findings", "Row", "Surroundings", "answered_by", "at_node", "counted", "ended",
+    "Finding", "Findings", "Row", "TableBuilder", "answered_by", "at_node", "counted", "ended",
     "keys_of", "nodes_of", "process_of", "seconds",
 ]  # fmt: skip
 
-TOLD_MAX = 20  # violations that are told; of more, only their number
-FAULTS_MAX = 6  # in the table of one violation
-WHAT_MAX = 300  # characters about one of them
+MAX_DETAILED_FINDINGS = 20  # violations stored in detail; the rest are only counted
+MAX_FAULT_ROWS = 6  # in the table of one violation
+MAX_FAULT_CHARS = 300  # in the description of a fault
 OUTCOMES = {"ok": "succeeded", "fail": "failed", "info": "outcome unknown"}
 
 
 class Row(msgspec.Struct, kw_only=True):
-    """A line in the table of a violation. `begin_s`, `end_s`: seconds since the clients began;
-    `end_s` is None if it did not end. `who`: a process, the node that replied, or both; or the name
-    of a fault. `index`: of the invocation in the history, if it is an operation; `fault`: the
-    number of a fault."""
+    """A row in the table of a violation: an operation or a fault.
+
+    Attributes:
+        begin_s: The start, in seconds since the clients started.
+        end_s: The end; None if it did not end.
+        who: The client process, the node that replied, or both; or the name of the fault.
+        what: A description of the operation or the fault.
+        outcome: How the operation ended.
+        index: The history index of the invocation, for an operation.
+        fault: The number of the fault, for a fault.
+    """
 
     begin_s: float
     end_s: float | None
@@ -86,17 +93,17 @@ class Finding(msgspec.Struct, kw_only=True):
 
 
 class Findings:
-    """The violations of one claim, in the order in which they were found."""
+    """The violations found by one check, in order of discovery."""
 
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
-        """`without`: kinds that are not noted."""
+        """`without` lists kinds of violation to ignore."""
         self._without = without
-        self._surroundings = Surroundings(recorded)
-        self._types: dict[str, ViolationType] = {}  # all three by id
+        self._table = TableBuilder(recorded)
+        self._types: dict[str, ViolationType] = {}  # this and the next two are by type id
         self._counts: Counter[str] = Counter()
-        self._others: dict[str, list[int]] = {}  # an operation of each violation not in `told`
-        self.told: list[Finding] = []
-        self._lost: set[int] = set()  # acknowledged writes, by their invocations
+        self._others: dict[str, list[int]] = {}  # one operation per violation not in `detailed`
+        self.detailed: list[Finding] = []
+        self._lost: set[int] = set()  # invocation indices of lost writes
 
     def __bool__(self) -> bool:
         return self._counts.total() > 0
@@ -132,12 +139,18 @@ class Findings:
         more: Iterable[Row] = (),
         **fields: Any,
     ) -> None:
-        """Add a violation of a type of the table, whose templates get all keyword arguments.
+        """Add a violation. The templates of its type in table.toml receive the keyword arguments.
 
-        `involved`: its operations, each with what it did. `key`: the sentence starts with it.
-        `keys`: only if they are not `key` or those of the operations. `nodes`: besides those of the
-        operations. `lost`: acknowledged writes that are gone. `more`: rows of what happened within
-        an operation. See `Finding` for the others.
+        Args:
+            type: The entry of table.toml.
+            involved: The operations of the counterexample, each with a description.
+            key: The key that the sentence starts with.
+            keys: The affected keys, if they are neither `key` nor those of the operations.
+            nodes: Affected nodes in addition to those of the operations.
+            lost: The acknowledged writes that were lost.
+            more: Extra table rows, for events within an operation.
+
+        See `Finding` for the other arguments.
         """
         finding = self._record(type, list(involved), lost, more)
         if finding is None:
@@ -168,7 +181,7 @@ class Findings:
         lost: Iterable[Pair] = (),
         more: Iterable[Row] = (),
     ) -> None:
-        """Add a violation that a user's checker has worded itself. See `report`."""
+        """Add a violation with a ready-made sentence, for user-defined checkers. See `report`."""
         type = kind if isinstance(kind, ViolationType) else type_of(kind)
         if finding := self._record(type, list(involved), lost, more):
             finding.sentence = sentence
@@ -180,61 +193,62 @@ class Findings:
         lost: Iterable[Pair],
         more: Iterable[Row],
     ) -> Finding | None:
-        """Count a violation. Return its record, without wording, if it is one of those kept."""
+        """Count a violation. Return its record, without text, if it is to be stored in detail."""
         if type.kind in self._without:
             return None
         self.count(type, 1)
-        gone = [p.invoke.index for p in lost]
-        self._lost.update(gone)
+        lost_indices = [p.invoke.index for p in lost]
+        self._lost.update(lost_indices)
         # The first one of each type is always kept, so that a frequent type hides no rare one.
-        if len(self.told) >= TOLD_MAX and self._counts[type.id] > 1:
-            shows = gone or [pair.invoke.index for pair, _ in involved]
-            self._others.setdefault(type.id, []).extend(shows[-1:])
+        if len(self.detailed) >= MAX_DETAILED_FINDINGS and self._counts[type.id] > 1:
+            indices = lost_indices or [pair.invoke.index for pair, _ in involved]
+            self._others.setdefault(type.id, []).extend(indices[-1:])
             return None
-        rows = sorted([*self._surroundings.rows(involved), *more], key=lambda row: row.begin_s)
+        rows = sorted([*self._table.rows(involved), *more], key=lambda row: row.begin_s)
         pairs = [pair for pair, _ in involved]
         finding = Finding(
             id=type.id, kind=type.kind, sentence="", rows=rows, keys=keys_of(pairs),
             nodes=nodes_of(pairs),
         )  # fmt: skip
-        self.told.append(finding)
+        self.detailed.append(finding)
         return finding
 
     def summary(self) -> list[str]:
-        """Return how many violations of each type there are, in words."""
-        alike: dict[str, tuple[ViolationType, int]] = {}  # several types may share their wording
+        """Return the number of violations of each type, as text."""
+        by_text: dict[str, tuple[ViolationType, int]] = {}  # several types may share their wording
         for id, count in self._counts.items():
             type = self._types[id]
-            alike[type.many] = type, count + alike.get(type.many, (type, 0))[1]
-        return [type.counted(count) for type, count in alike.values()]
+            by_text[type.many] = type, count + by_text.get(type.many, (type, 0))[1]
+        return [type.counted(count) for type, count in by_text.values()]
 
     def verdict(self, evidence: dict[str, Any], context: str = "") -> Verdict:
-        """Return the verdict of an invalid claim. `context`: a clause that begins its reason."""
-        why = f"{context}{'; '.join(self.summary())}: {self.told[0].sentence}"
+        """Return an invalid verdict for these findings. `context` is a prefix for its reason."""
+        why = f"{context}{'; '.join(self.summary())}: {self.detailed[0].sentence}"
         return Verdict(valid=False, why=why, evidence={**evidence, **self.evidence()})
 
     def evidence(self) -> dict[str, Any]:
-        """Return what was found.
+        """Return the findings in the format of results.json.
 
-        `violations` counts by kind, and `violations_by_id` by id. `lost_writes` has the positions
-        of the invocations of all lost writes, each as the difference to the one before. `others`
-        and `others_by_id` list in the same way an operation of each violation that is not among the
-        `findings`.
+        `violations` counts by kind, and `violations_by_id` by id. `lost_writes` lists the
+        invocation indices of all lost writes, delta-encoded. `others` and `others_by_id` list, in
+        the same encoding, one operation for each violation that is not in `findings`.
         """
-        found: dict[str, Any] = {
+        evidence: dict[str, Any] = {
             "violations": dict(self.counts),
             "violations_by_id": dict(self._counts),
-            "findings": [msgspec.to_builtins(finding) for finding in self.told],
+            "findings": [msgspec.to_builtins(finding) for finding in self.detailed],
         }
         if self._lost:
-            found["lost_writes"] = _differences(self._lost)
+            evidence["lost_writes"] = _delta_encode(self._lost)
         if self._others:
             by_kind: dict[str, list[int]] = {}
             for id, positions in self._others.items():
                 by_kind.setdefault(self._types[id].kind, []).extend(positions)
-            found["others"] = {kind: _differences(its) for kind, its in by_kind.items()}
-            found["others_by_id"] = {id: _differences(its) for id, its in self._others.items()}
-        return found
+            evidence["others"] = {kind: _delta_encode(indices) for kind, indices in by_kind.items()}
+            evidence["others_by_id"] = {
+                id: _delta_encode(indices) for id, indices in self._others.items()
+            }
+        return evidence
 
 
 def keys_of(pairs: Iterable[Pair]) -> list[Any]:
@@ -249,19 +263,19 @@ def nodes_of(pairs: Iterable[Pair]) -> list[str]:
     return list(dict.fromkeys(filter(None, map(node_of, pairs))))
 
 
-def _differences(positions: Iterable[int]) -> list[int]:
+def _delta_encode(positions: Iterable[int]) -> list[int]:
     return [b - a for a, b in pairwise([0, *sorted(positions)])]
 
 
-class Surroundings:
-    """Tells operations with what belongs to them: the faults that stood, and who was primary."""
+class TableBuilder:
+    """Builds the table of a violation: its operations, the active faults and the primary."""
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
         self._promotions = Promotions(recorded)
 
     def rows(self, pairs: Sequence[tuple[Pair, str]]) -> list[Row]:
-        """Return a row for each operation, given with what it did, and for each fault, by time."""
+        """Return the rows of the described operations and of the faults during them, by time."""
         rows = [self._row(pair, what) for pair, what in pairs]
         if pairs:
             begin = min(pair.invoke.time for pair, _ in pairs)
@@ -280,7 +294,7 @@ class Surroundings:
         if pair.type != "ok" and done is not None and done.error:
             outcome += f": {done.error}"
         if invoke.node is None:
-            instead = None if node is None else self._promotions.instead(node, invoke.time)
+            instead = None if node is None else self._promotions.other_primary(node, invoke.time)
             if instead is not None:
                 outcome += f"; the primary was {instead[1]}"
         return Row(
@@ -293,8 +307,7 @@ class Surroundings:
         )
 
     def _faults(self, begin: int, end: int) -> list[Row]:
-        """Return the faults that stood between two times, the first and the last ones if there are
-        many."""
+        """Return the faults active between two times; only the first and last few if many."""
         rows = []
         for began, healed in self._recorded.events.faults():
             until = None if healed is None else healed.ended or healed.time
@@ -305,10 +318,10 @@ class Surroundings:
                     begin_s=began.time / 1e9,
                     end_s=None if until is None else until / 1e9,
                     who=began.what.fault,
-                    what=str(did(began.what.fault, began.what.did))[:WHAT_MAX],
+                    what=str(did(began.what.fault, began.what.did))[:MAX_FAULT_CHARS],
                     fault=began.what.number,
                 )
             )
-        # The first one may be the cause, and the last one what showed it.
-        half = FAULTS_MAX // 2
-        return rows if len(rows) <= FAULTS_MAX else [*rows[:half], *rows[-half:]]
+        # The first fault may have caused the violation, and the last may have exposed it.
+        half = MAX_FAULT_ROWS // 2
+        return rows if len(rows) <= MAX_FAULT_ROWS else [*rows[:half], *rows[-half:]]

@@ -1,8 +1,8 @@
-"""A target is not accused of what it never promised.
+"""Limits violations to what the target guarantees under the injected faults.
 
-Under some faults a target promises nothing, as Redis does on a disk that lies. What a run then
-finds is measured and told, but not judged. Such a run is not valid either: it is unknown. What was
-wrong before the first such fault is judged.
+Under some faults a target guarantees nothing, such as Redis on a disk that ignores fsync. An
+anomaly after such a fault is reported as a measurement, and the run's verdict is unknown. A
+violation before the first such fault still makes the run invalid.
 """
 
 from __future__ import annotations
@@ -18,62 +18,77 @@ from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 
 CLAIM = "promised"
-# The user has set these bounds, or they hold whatever happens to disks and clocks. `crashes`
-# applies the guarantees itself, to each crash.
-ALWAYS = frozenset({"availability", "crashes", "performance", "replies"})
+# Checks that no fault excuses: the user set their bounds, or they must hold whatever happens to
+# disks and clocks. `crashes` applies the guarantees itself, to each crash.
+NEVER_EXCUSED = frozenset({"availability", "crashes", "performance", "replies"})
 
 
-def within_promises(
+def apply_guarantees(
     claims: Mapping[str, Verdict],
-    under: Mapping[str, Promise],
+    guarantees: Mapping[str, Promise],
     recorded: Recorded,
-    own: Mapping[str, Checker],
+    workload_checkers: Mapping[str, Checker],
 ) -> dict[str, Verdict]:
-    """Return the verdicts; those that fail after a fault without a promise as measurements.
-    `under`: the promises by kind of fault. `own`: the checkers of the workload."""
-    kinds = {kind for kind, promise in under.items() if not promise.binds}
+    """Return the verdicts, with failures that no guarantee covers turned into measurements.
+
+    Args:
+        claims: The verdicts by check id.
+        guarantees: The target's guarantees by fault kind.
+        recorded: The history.
+        workload_checkers: Run again on the history before the first fault without a guarantee.
+    """
+    kinds = {kind for kind, guarantee in guarantees.items() if not guarantee.binds}
     faults = [
         began
         for began, healed in recorded.events.faults()
         if began.what.fault in kinds and began.happened
         if healed is None or healed.what.effective
     ]
-    broken = [n for n, v in claims.items() if v.judged and v.valid is False and n not in ALWAYS]
-    if not faults or not broken:
+    failed = [
+        n for n, v in claims.items() if v.judged and v.valid is False and n not in NEVER_EXCUSED
+    ]
+    if not faults or not failed:
         return dict(claims)
     kind, earlier = faults[0].what.fault, History(recorded.history[: faults[0].index])
     before = Recorded(earlier, recorded.record, fenced=recorded.fenced)
-    if any(own[name].check(before).valid is False for name in broken if name in own):
+    if any(
+        workload_checkers[name].check(before).valid is False
+        for name in failed
+        if name in workload_checkers
+    ):
         return dict(claims)
     why = (
-        f"the target guarantees nothing under {kind} faults ({under[kind].says}), so this anomaly "
-        f"does not count as a violation: {broken[0]}: {claims[broken[0]].why}"
+        f"the target guarantees nothing under {kind} faults ({guarantees[kind].says}), so this "
+        f"anomaly does not count as a violation: {failed[0]}: {claims[failed[0]].why}"
     )
-    rest = {n: structs.replace(v, judged=False) if n in broken else v for n, v in claims.items()}
+    rest = {n: structs.replace(v, judged=False) if n in failed else v for n, v in claims.items()}
     return {CLAIM: Verdict(valid=UNKNOWN, why=why), **rest}
 
 
-def applicable(record: RunRecord, recorded: Recorded) -> RunRecord:
-    """Return the record of a run without the explanations that do not apply to its history.
+def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:
+    """Return a run's record without the explanations that do not apply to its history.
 
     The record is written before the run, from the planned faults. A guarantee explains nothing if
-    its fault was always skipped. A lack of persistence explains nothing if only commands of the
-    user's could have ended a server, and no server is known to have ended."""
+    its fault was always skipped. A lack of persistence explains nothing if only the user's fault
+    commands could have stopped a server, and no server is known to have stopped.
+    """
     if record.asked is None:
         return record
     injected = {b.what.fault for b, _ in recorded.events.faults() if b.what.skipped is None}
-    under = {kind: promise for kind, promise in record.asked.under.items() if kind in injected}
+    under = {kind: guarantee for kind, guarantee in record.asked.under.items() if kind in injected}
     asked = structs.replace(record.asked, under=under)
     record = structs.replace(record, asked=asked)
-    ending = {kind for kind, harmed in asked.harms.items() if "memory" in harmed}
-    if ending and ending <= record.spec.fault_commands.keys() and not _server_ended(recorded):
+    stopping = {kind for kind, harmed in asked.harms.items() if "memory" in harmed}
+    if stopping and stopping <= record.spec.fault_commands.keys() and not _server_stopped(recorded):
         return structs.replace(record, volatile=None)
     return record
 
 
-def _server_ended(recorded: Recorded) -> bool:
-    """Return whether a server exited, or a primary came back with another replication id. A server
-    without such ids counts as restarted if it stopped replying."""
+def _server_stopped(recorded: Recorded) -> bool:
+    """Return whether a server exited, or a primary returned with a new replication id.
+
+    A server without replication ids counts as restarted if it stopped replying.
+    """
     last: dict[str, NodeRole] = {}
     for event in recorded.events.of(RolesSeen):
         for now in event.what.changes:

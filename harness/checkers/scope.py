@@ -1,11 +1,11 @@
-"""What a run really tested, and what its user named that it did not.
+"""Determines what a run actually tested, and what the user requested that it did not test.
 
-"Valid" says that a run saw no violation, which is worth as much as the places where it looked. So
-every verdict has the list of them, and whatever the user named and is not on it makes it unknown.
+A valid verdict covers only the operations, nodes and faults that the run exercised. So every result
+includes that scope, and a requested item that is missing from it makes the verdict unknown.
 
-The list is derived from the recorded history alone, so runs that an earlier release has stored get
-it, too; what their history does not tell is absent from it, not zero. Counting while a run goes on
-was rejected: a second account, which those runs lack, and which may differ from the history.
+The scope is derived from the history alone, rather than counted during the run. It therefore cannot
+disagree with the history, and runs stored by earlier releases have one too. A figure that their
+history lacks is absent, not zero.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from harness.history.record import Acted, Change, Looked, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 
-BUS: Final = "/bus"  # ends the names of the ends of a link of the cluster bus
+BUS: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
 CLIENT_HOST: Final = re.compile(r"c\d+")
 MAX_REASONS = 3
 
 
-class Acting(Protocol):
-    """A workload, as far as this module needs it. `reads`: kinds of operation that can't write."""
+class KeyedWorkload(Protocol):
+    """The part of a workload that this module uses. `reads` are the read-only operation kinds."""
 
     reads: frozenset[str]
 
@@ -47,15 +47,15 @@ class Acting(Protocol):
 
 @runtime_checkable
 class CountsEffects(Protocol):
-    """A workload that promises commands, or kinds of action, of which a call may do nothing."""
+    """A workload whose commands or actions can succeed without having an effect."""
 
     def had_effect(self, recorded: Recorded, /) -> Mapping[str, int]:
-        """Return how often each of them had an effect, with 0 for those that never had one."""
+        """Return how often each command or action had an effect, including zero counts."""
         ...
 
 
-def scope_of(recorded: Recorded, workload: Acting, nodes: Sequence[str]) -> Scope:
-    """Return what was tested. `nodes`: those of the run."""
+def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) -> Scope:
+    """Return what a run with the given nodes tested."""
     operations: Counter[str] = Counter()
     answered: dict[str, None] = {}
     for p in recorded.pairs:
@@ -64,15 +64,15 @@ def scope_of(recorded: Recorded, workload: Acting, nodes: Sequence[str]) -> Scop
             if p.done.node is not None:
                 answered[p.done.node] = None
     operations.update(omitted_operations(recorded))
-    cuts = _Cuts(recorded, nodes)
+    effects = _FaultEffects(recorded, nodes)
     return Scope(
         operations=dict(sorted(operations.items())),
         effects=(
             dict(workload.had_effect(recorded)) if isinstance(workload, CountsEffects) else None
         ),
-        nodes=_looked(recorded, nodes, answered),
-        links=cuts.links(),
-        faults=cuts.by_fault(),
+        nodes=_node_coverage(recorded, nodes, answered),
+        links=effects.links(),
+        faults=effects.by_fault(),
         failovers=_failovers(recorded, workload),
     )
 
@@ -83,17 +83,19 @@ def omitted_operations(recorded: Recorded) -> dict[str, int]:
     return next((verified.omitted for verified in found if verified is not None), {})
 
 
-def untested(found: Scope, record: RunRecord) -> Iterator[str]:
-    """Yield what the user named and the run did not test, in words. Kinds of operation and of fault
-    are counted by the claim `coverage` itself."""
+def untested(scope: Scope, record: RunRecord) -> Iterator[str]:
+    """Describe what the user requested and the run did not test.
+
+    The check `coverage` counts the kinds of operation and of fault itself.
+    """
     spec = record.spec
-    for node in _given(found.nodes.unseen, record):
+    for node in _listed_by_user(scope.nodes.unseen, record):
         yield f"{node} is listed in --nodes, but was not tested"
-    if found.effects and not any(found.effects.values()):
+    if scope.effects and not any(scope.effects.values()):
         yield f"no operation of the {spec.workload} workload had an effect: " + ", ".join(
-            found.effects
+            scope.effects
         )
-    changes = found.failovers or []
+    changes = scope.failovers or []
     if spec.max_loss_s is not None and changes and not any(f.at_risk for f in changes):
         yield (
             "--max-loss was not tested: no acknowledged write was at risk of being lost in the "
@@ -101,64 +103,69 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
         )
 
 
-def hardly_tested(found: Scope, record: RunRecord) -> Iterator[str]:
-    """Yield what the user named and the run has tested a little, in words. In a cluster a workload
-    of few keys may leave out a shard."""
-    for node in _given(found.nodes.asked, record):
+def barely_tested(scope: Scope, record: RunRecord) -> Iterator[str]:
+    """Describe the requested nodes that were only queried for their role.
+
+    In a cluster, a workload with few keys may send nothing to a shard.
+    """
+    for node in _listed_by_user(scope.nodes.asked, record):
         yield (
             f"{node} is listed in --nodes, but was only queried for its role; in a cluster, a "
             "longer --time-limit may send operations to its slots"
         )
 
 
-def _given(nodes: Sequence[str], record: RunRecord) -> Iterator[str]:
-    """Yield those nodes that the user has named by their addresses, with these."""
+def _listed_by_user(nodes: Sequence[str], record: RunRecord) -> Iterator[str]:
+    """Yield `node (address)` for each of `nodes` whose address the user passed."""
     addresses, given = record.environment.addresses, (record.spec.addresses or "").split(",")
     yield from (f"{node} ({addresses[node]})" for node in nodes if addresses.get(node) in given)
 
 
-def _looked(recorded: Recorded, nodes: Sequence[str], answered: Mapping[str, None]) -> Looked:
+def _node_coverage(
+    recorded: Recorded, nodes: Sequence[str], answered: Mapping[str, None]
+) -> Looked:
+    """Classify each node by the strongest way in which it was tested."""
     compared = [
         node
         for event in recorded.events.of(Compared)
         if event.error is None and event.what.error is None and event.what.keys
         for node in (event.what.primary, *event.what.replicas)
     ]
-    asked = [c.node for e in recorded.events.of(RolesSeen) for c in e.what.changes if c.role]
+    queried = [c.node for e in recorded.events.of(RolesSeen) for c in e.what.changes if c.role]
     for event in recorded.events.of(SlotsSeen):
-        asked += [node for node, said in event.what.owners.items() if said is not None]
+        queried += [node for node, owners in event.what.owners.items() if owners is not None]
     found = Looked()
     for node in dict.fromkeys([*nodes, *answered]):
-        lists = ((answered, found.answered), (compared, found.compared), (asked, found.asked))
-        next((its for seen, its in lists if node in seen), found.unseen).append(node)
+        lists = ((answered, found.answered), (compared, found.compared), (queried, found.asked))
+        next((category for seen, category in lists if node in seen), found.unseen).append(node)
     return found
 
 
 # --- faults
 
 
-class _Cuts:
-    """Which links the faults of a run have cut. `nodes`: those of the run."""
+class _FaultEffects:
+    """Summarizes the effects of a run's faults, including the links that they blocked."""
 
     def __init__(self, recorded: Recorded, nodes: Sequence[str]) -> None:
         self._faults = recorded.events.faults()
         self._nodes = nodes
 
     def links(self) -> dict[str, int] | None:
-        """Return how many links held something back, by kind; None if a cut does not say which."""
-        cut: dict[str, set[frozenset[str]]] = {}
+        """Return the number of blocked links by kind; None if a fault did not record its links."""
+        blocked: dict[str, set[frozenset[str]]] = {}
         for _, ended in self._faults:
             effect = {} if ended is None else ended.what.effect
             if "bytes_held" in effect and "by_link" not in effect:
                 return None
             for link in effect.get("by_link", ()):
-                cut.setdefault(self._kind(link), set()).add(frozenset(link.split(">")))
-        return {kind: len(links) for kind, links in sorted(cut.items())}
+                blocked.setdefault(self._link_kind(link), set()).add(frozenset(link.split(">")))
+        return {kind: len(links) for kind, links in sorted(blocked.items())}
 
     def by_fault(self) -> dict[str, Acted]:
-        """Return what the faults of each kind did, in alphabetical order."""
+        """Return the summed effects of each fault kind, in alphabetical order."""
         found: dict[str, Acted] = {}
-        reached: dict[str, bool] = {}  # by kind: whether one acted on more than links of clients
+        reached: dict[str, bool] = {}  # by kind: whether it affected more than client links
         for began, ended in self._faults:
             kind = began.what.fault
             acted = found.setdefault(kind, Acted())
@@ -176,10 +183,10 @@ class _Cuts:
     def _only_clients(self, began: Event[FaultBegan], ended: Event[FaultEnded]) -> bool:
         links = ended.what.effect.get("by_link", ())
         return "only" in began.what.did or (
-            bool(links) and all(self._kind(link) == CLIENTS for link in links)
+            bool(links) and all(self._link_kind(link) == CLIENTS for link in links)
         )
 
-    def _kind(self, link: str) -> str:
+    def _link_kind(self, link: str) -> str:
         ends = link.split(">")
         if any(end.endswith(BUS) for end in ends):
             return "bus"
@@ -215,8 +222,8 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
 # --- failovers
 
 
-def _failovers(recorded: Recorded, workload: Acting) -> list[Change] | None:
-    """Return the failovers, by time; None if the history does not name the primaries."""
+def _failovers(recorded: Recorded, workload: KeyedWorkload) -> list[Change] | None:
+    """Return the failovers by time; None if the history does not record the primaries."""
     found = failovers(recorded, workload.reads)
     if not found:
         return [] if primary_terms(recorded) else None

@@ -12,6 +12,6 @@ __all__ = ["UNKNOWN", "Checker", "Valid", "Verdict", "worst"]
 
 
 class Checker(Protocol):
-    """Decides one claim about a history."""
+    """Checks one property of a history."""
 
     def check(self, recorded: Recorded, /) -> Verdict: ...

@@ -1,16 +1,18 @@
-"""What shows a violation, in one form for all checkers.
+"""The common format of counterexamples (witnesses) for checkers that search for an order.
 
-A violation is a contradiction: no order of some operations explains what clients saw. A witness has
-these operations and a sentence. Beyond that, checkers know different things. Isolation knows why a
-transaction precedes another, for each in a cycle: `edges`. Linearizability knows how far an order
-gets, and why no operation can come next: `orders`. It has no edges, as a model need not say which
-operation depends on which. Models of consistency have the sentence alone.
+A witness is a set of operations that no order explains, with a sentence that describes it. Checkers
+add what they know:
 
-Claims without a model show a `Finding` (`findings.py`), which is of another nature: a write
-that is gone contradicts a promise and no order, and what explains it are the faults that stood.
+- Isolation adds `edges`: why each transaction in a cycle precedes the next.
+- Linearizability adds `orders`: how far an order gets, and why no operation can follow. It has no
+  edges, because a model need not declare dependencies between operations.
+- The other consistency models have only the sentence.
 
-In results.json the fields are where every release looks for them: `as_json` and `as_evidence` write
-them, and `witnesses` reads them, so that pages, terminals and JUnit need not know who found what.
+Checkers without a model report a `Finding` instead (`findings.py`). A lost write, for example,
+violates a guarantee regardless of order, and the active faults explain it.
+
+`as_json` and `as_evidence` write witnesses to results.json in the layout that all releases use, and
+`witnesses` reads them back. Reports therefore need not know which checker found a violation.
 """
 
 from __future__ import annotations
@@ -25,10 +27,21 @@ from harness.violations.wording import render, subject
 
 
 class Edge(msgspec.Struct, frozen=True, kw_only=True):
-    """Why one operation precedes another: both as texts, and a clause. `operations`: both, by their
-    invocations. `kind`: ww, wr, rw, process or realtime; `value` and `later` of `key` show it, as
-    `isolation.facts` says. `because`: the edges that it follows from. Runs of earlier releases have
-    the texts alone."""
+    """A dependency that orders one operation before another.
+
+    Runs of earlier releases have only `before`, `after` and `why`.
+
+    Attributes:
+        before: A description of the earlier operation.
+        after: A description of the later operation.
+        why: A clause that explains the order.
+        kind: ww, wr, rw, process or realtime.
+        operations: The invocation indices of both operations.
+        key: The key on which the dependency was observed.
+        value: A value of `key` that shows the dependency; see `isolation.facts`.
+        later: A later value of `key` that shows it.
+        because: The edges from which this edge was inferred.
+    """
 
     before: str
     after: str
@@ -41,17 +54,22 @@ class Edge(msgspec.Struct, frozen=True, kw_only=True):
     because: Sequence[Edge] = ()
 
     def as_json(self) -> dict[str, Any]:
-        """Return an edge as it stands in evidence."""
+        """Return the edge in the format of results.json."""
         found = {name: getattr(self, name) for name in self.__struct_fields__}
         because = [edge.as_json() for edge in self.because]
         return found | {"operations": list(self.operations), "because": because}
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """An order of operations that no other one can extend. `order`: their invocations. `leaves`:
-    the state after them. `next`: the invocations that could come next (`index`), and `why` they
-    can't. `words`: all that as text. `states`: the state after each; runs of earlier releases have
-    none."""
+    """A partial linearization that no operation can extend.
+
+    Attributes:
+        order: The invocation indices of the operations, in order.
+        leaves: The state after the last operation.
+        next: The candidates to come next (`index`), and `why` each is impossible.
+        words: All of this as text.
+        states: The state after each operation; empty in runs of earlier releases.
+    """
 
     order: Sequence[int]
     leaves: str
@@ -61,8 +79,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The type of violation that a witness shows. The fields that `claims.findings.Finding` has too
-    mean the same here.
+    """The type of violation that a witness shows. `Finding` documents the shared fields.
 
     Attributes:
         was_read: `first` read the missing value, and did not write it.
@@ -84,12 +101,19 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Witness(msgspec.Struct, frozen=True, kw_only=True):
-    """Operations that contradict each other, by their invocations.
+    """A counterexample: operations that contradict each other.
 
-    `shown`: the same as `picture.draw` takes them, if the checker tells them. `words`: a line for
-    each. `key`: that they are on. `minimal`: whether none can be left out. `later`: whether earlier
-    operations are left out, as the initial state does not matter. `diagnosis`: None in runs of
-    earlier releases.
+    Attributes:
+        operations: Their invocation indices.
+        sentence: A description of the contradiction.
+        edges: The dependency cycle, if there is one.
+        orders: The partial linearizations that cannot be extended.
+        shown: The operations in the format of `picture.draw`, if the checker provides it.
+        words: One line of text per operation.
+        key: The key of the operations.
+        minimal: No operation can be removed.
+        later: Earlier operations are omitted, because the initial state does not matter.
+        diagnosis: The type of violation; None in runs of earlier releases.
     """
 
     operations: Sequence[int]
@@ -104,7 +128,7 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
     diagnosis: Diagnosis | None = None
 
     def as_json(self) -> dict[str, Any]:
-        """Return a witness with operations that are shown, as it stands in evidence."""
+        """Return a witness that has `shown` operations in the format of results.json."""
         return {
             "key": self.key,
             "sentence": self.sentence,
@@ -119,30 +143,31 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def as_evidence(witness: Witness) -> dict[str, Any]:
-    """Return a witness that names its operations only, as evidence. Those that show them are listed
-    as `witnesses`."""
+    """Return the evidence for a witness that has only the indices of its operations.
+
+    Witnesses with `shown` operations are stored in the list `witnesses` instead.
+    """
     steps = [edge.as_json() for edge in witness.edges]
     found = ({"cycle": steps} if steps else {}) | {"contradicted_by": list(witness.operations)}
     return found | (witness.diagnosis.as_json() if witness.diagnosis else {})
 
 
 def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
-    """Return the witnesses in the evidence of a verdict, also of one that was stored. Claims of
-    users may have some that lack fields."""
+    """Parse the witnesses in a verdict's evidence. User-defined checks may omit fields."""
     found = [
         Witness(
-            operations=[each["index"] for each in its.get("operations", ())],
-            sentence=its.get("sentence", ""),
-            edges=[msgspec.convert(step, Edge) for step in its.get("cycle", ())],
-            orders=[msgspec.convert(order, Order) for order in its.get("prefixes", ())],
-            shown=its.get("operations", ()),
-            words=its.get("words", ()),
-            key=its.get("key"),
-            minimal=its.get("minimal", True),
-            later=its.get("whatever_came_before", False),
-            diagnosis=_diagnosis(its),
+            operations=[each["index"] for each in stored.get("operations", ())],
+            sentence=stored.get("sentence", ""),
+            edges=[msgspec.convert(step, Edge) for step in stored.get("cycle", ())],
+            orders=[msgspec.convert(order, Order) for order in stored.get("prefixes", ())],
+            shown=stored.get("operations", ()),
+            words=stored.get("words", ()),
+            key=stored.get("key"),
+            minimal=stored.get("minimal", True),
+            later=stored.get("whatever_came_before", False),
+            diagnosis=_diagnosis(stored),
         )
-        for its in evidence.get("witnesses", ())
+        for stored in evidence.get("witnesses", ())
     ]
     if "contradicted_by" in evidence:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
@@ -162,8 +187,13 @@ def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
 
 
 def diagnosis_of_anomaly(name: str, keys: Sequence[Any], cycle: int = 0) -> Diagnosis:
-    """Return the diagnosis of an anomaly of transactions. `name`: with its common name, if it has
-    one, after a comma. `cycle`: how many transactions form a cycle, if they do."""
+    """Return the diagnosis of a transaction anomaly.
+
+    Args:
+        name: The anomaly, optionally followed by a comma and its common name.
+        keys: The affected keys.
+        cycle: The number of transactions in the dependency cycle; 0 if there is no cycle.
+    """
     id = "dependency-cycle" if cycle else name.partition(",")[0]
     if id not in TYPES:
         return Diagnosis(id=id or "no-serial-order", keys=keys)
@@ -179,5 +209,5 @@ def holds(evidence: Mapping[str, Any]) -> Sequence[str]:
 
 
 def witness_size(evidence: Mapping[str, Any]) -> int | None:
-    """Return how many operations show the violation, at least; None if no evidence has them."""
+    """Return the number of operations in the smallest witness, or None if there is none."""
     return min((len(witness.operations) for witness in witnesses(evidence)), default=0) or None

@@ -422,7 +422,7 @@ NAMES: Final = {
     "harness.checkers.accounting:SetAccounting": "harness.checkers.datatypes.set:SetAccounting",
     "harness.checkers.claims.acknowledged:Measured": "harness.checkers.durability.acknowledged:Measurement",
     "harness.checkers.claims.acknowledged:OfAcknowledged": "harness.checkers.durability.acknowledged:AcknowledgedOnly",
-    "harness.checkers.claims.acknowledged:Telling": "harness.checkers.durability.acknowledged:TellsDependencies",
+    "harness.checkers.claims.acknowledged:Telling": "harness.checkers.durability.acknowledged:ReportsDependencies",
     "harness.checkers.linearizability.entries:Budget": "harness.checkers.linearizability.outcome:Budget",
     "harness.checkers.linearizability.entries:Outcome": "harness.checkers.linearizability.outcome:Outcome",
     "harness.checkers.linearizability.entries:budget_of": "harness.checkers.linearizability.outcome:budget_of",

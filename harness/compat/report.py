@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.checkers.findings import Finding, Surroundings
+from harness.checkers.findings import Finding, TableBuilder
 from harness.checkers.witness import witnesses
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Pair
@@ -126,7 +126,7 @@ def _shown(pair: Pair) -> dict[str, Any]:
 def contradictions(results: Results, recorded: Recorded) -> list[dict[str, Any]]:
     """Return the witnesses in the evidence, each with its claim, and with rows that have the faults
     that stood."""
-    surroundings = Surroundings(recorded)
+    surroundings = TableBuilder(recorded)
     return [
         {**witness.as_json(), "claim": name, "rows": surroundings.rows(
             [(recorded.by_index[each["index"]], label(each)) for each in witness.shown])}

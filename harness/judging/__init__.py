@@ -1,1 +1,1 @@
-"""From what was recorded to a verdict (`judge`), to a `headline`, and to an exit code (`gate`)."""
+"""Turns a recorded run into a verdict, a one-line headline and an exit code."""

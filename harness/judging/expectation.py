@@ -1,4 +1,4 @@
-"""Whether the failure of a run follows from the target's design, and how to accept it in CI."""
+"""Explains whether a run's data loss is expected by design, and how to accept it in CI."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from harness.history.record import Results, RunRecord
 from harness.violations import type_of
 
 
-def expectation(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
-    """Yield a warning that says whether an invalid run was to be expected, if that is known.
+def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
+    """Yield a warning that says whether the failure of an invalid run is expected, if known.
 
-    `fenced`: the target guarantees that only its current primary serves operations.
+    `fenced` means that the target guarantees that only its current primary serves operations.
     """
     spec = record.spec
     if results.valid is not False or not results.violations:
@@ -21,11 +21,11 @@ def expectation(results: Results, record: RunRecord, *, fenced: bool) -> Iterato
     worst = results.violations[0]
     rank = type_of(worst.kind, worst.id).rank
     if fenced:
-        under = record.asked.under.values() if record.asked else ()
-        if rank == "lost" and under and all(promise.binds for promise in under):
+        guarantees = record.asked.under.values() if record.asked else ()
+        if rank == "lost" and guarantees and all(guarantee.binds for guarantee in guarantees):
             yield "this data loss is not expected: it violates the target's guarantee"
         return
-    # With a write concern or --max-loss, the user has already said which loss is acceptable.
+    # With a write concern or --max-loss, the user has already specified the acceptable loss.
     if rank != "lost" or spec.write_concern != "none" or spec.max_loss_s is not None:
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:

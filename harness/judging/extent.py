@@ -1,4 +1,4 @@
-"""How much a run has lost, or answered wrongly, in counts and seconds."""
+"""Summarizes the impact of a run's violations: lost writes, incorrect replies and outages."""
 
 from __future__ import annotations
 
@@ -8,69 +8,82 @@ from typing import Final, NamedTuple
 from harness.history.record import Results, Verdict
 from harness.violations import RANKS, TYPES, ViolationType, type_of
 
-MOST: Final = 3  # sentences
+MAX_SENTENCES: Final = 3
 UNCOUNTED: Final = "The failed check does not count how many replies are wrong"
-OF_DRIVERS: Final = frozenset({"driver", "callers"})  # claims about what is between them
-KINDS: Final = 2  # of violations that are counted
+DRIVER_CHECKS: Final = frozenset({"driver", "callers"})  # checks of the client library
+MAX_TYPES_PER_CHECK: Final = 2  # violation types summarized per check
 
 
 class _Count(NamedTuple):
-    """`of_losses`: the sentence counts lost writes, which several claims may do."""
+    """A sentence of the summary.
+
+    Attributes:
+        sentence: The text.
+        counts_losses: The sentence counts lost writes. Several checks may count the same writes.
+    """
 
     sentence: str
-    of_losses: bool = False
+    counts_losses: bool = False
 
 
-def extent(results: Results) -> list[str]:
-    """Return the extent of what is wrong in sentences, the worst first; none of a valid run."""
+def summarize_impact(results: Results) -> list[str]:
+    """Return sentences that quantify an invalid run's violations, the most severe first."""
     if results.valid is not False:
         return []
-    told, away = [*dict.fromkeys(_told(results))], [*map(_Count, _away(results))]
-    if not told and (not away or any(type_of(name).rank != "time" for name in _broken(results))):
-        told = [_Count(UNCOUNTED)]
-    first, *others = [*told, *away]
-    kept = [first, *(each for each in others if not (first.of_losses and each.of_losses))]
-    return [each.sentence for each in kept[:MOST]]
+    counts, outages = (
+        [*dict.fromkeys(_violation_counts(results))],
+        [*map(_Count, _longest_outage(results))],
+    )
+    if not counts and (
+        not outages or any(type_of(name).rank != "time" for name in _failed_checks(results))
+    ):
+        counts = [_Count(UNCOUNTED)]
+    first, *others = [*counts, *outages]
+    distinct = [
+        first,
+        *(each for each in others if not (first.counts_losses and each.counts_losses)),
+    ]
+    return [each.sentence for each in distinct[:MAX_SENTENCES]]
 
 
 def lost_of_acknowledged(results: Results) -> tuple[int, int] | None:
     """Return the numbers of lost and of all acknowledged writes, if a check counted both."""
     loss = results.claims.get("loss")
-    for check in (*([] if loss is None else [loss]), *_broken(results).values()):
+    for check in (*([] if loss is None else [loss]), *_failed_checks(results).values()):
         if check.evidence.get("lost") and check.evidence.get("acknowledged"):
             return check.evidence["lost"], check.evidence["acknowledged"]
     return None
 
 
-def _broken(results: Results) -> dict[str, Verdict]:
+def _failed_checks(results: Results) -> dict[str, Verdict]:
     return {n: each for n, each in results.claims.items() if each.judged and each.valid is False}
 
 
-def _told(results: Results) -> Iterator[_Count]:
+def _violation_counts(results: Results) -> Iterator[_Count]:
     loss = results.claims.get("loss")
     lost = loss is not None and loss.valid is False
     if loss is not None and lost:
-        yield _Count(_capital(loss.why), of_losses=True)
-    broken = _broken(results)
-    if broken.keys() <= OF_DRIVERS:
+        yield _Count(_capitalize(loss.why), counts_losses=True)
+    failed = _failed_checks(results)
+    if failed.keys() <= DRIVER_CHECKS:
         yield _Count(
             "The client library violated a guarantee; no violation was found in the database"
         )
-    for claim in sorted(broken.values(), key=_worst):
-        if not lost or "lost" not in claim.evidence:  # else it counts the same
-            yield from _counted(claim)
+    for claim in sorted(failed.values(), key=_severity):
+        if not lost or "lost" not in claim.evidence:  # else it repeats the count of `loss`
+            yield from _counts_from_evidence(claim)
     waited = results.claims.get("waited")
     if waited is not None and waited.valid is True:
         yield _Count(f"The guarantee of WAIT held: {waited.why}")
 
 
-def _worst(claim: Verdict) -> int:
-    """Return how bad the worst that a claim counts is; 0 is the worst."""
-    return min((RANKS.index(type.rank) for type, _ in _by_type(claim)), default=len(RANKS))
+def _severity(claim: Verdict) -> int:
+    """Return the rank of a check's most severe violation; 0 is the most severe."""
+    return min((RANKS.index(type.rank) for type, _ in _counts_by_type(claim)), default=len(RANKS))
 
 
-def _by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
-    """Return how many violations of each type a claim found. Earlier releases counted by kind."""
+def _counts_by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
+    """Return a check's number of violations per type. Earlier releases counted by kind."""
     if "violations_by_id" not in claim.evidence:
         return [(type_of(kind), n) for kind, n in claim.evidence.get("violations", {}).items()]
     kinds = {each["id"]: each["kind"] for each in claim.evidence["findings"]}
@@ -78,34 +91,35 @@ def _by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
     return [(type_of(kinds.get(id, ""), id), count) for id, count in counts.items()]
 
 
-def _away(results: Results) -> Iterator[str]:
-    away = results.claims.get("availability")
-    if away is not None and away.evidence.get("windows"):
-        windows = away.evidence["windows"]
+def _longest_outage(results: Results) -> Iterator[str]:
+    availability = results.claims.get("availability")
+    if availability is not None and availability.evidence.get("windows"):
+        windows = availability.evidence["windows"]
         longest = max(each["to"] - each["from"] for each in windows) / 1e9
         yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
 
 
-def _counted(claim: Verdict) -> Iterator[_Count]:
+def _counts_from_evidence(claim: Verdict) -> Iterator[_Count]:
+    """Yield sentences for the counts in a failed check's evidence."""
     evidence = claim.evidence
     if evidence.get("lost") and evidence.get("acknowledged"):
         lost, total = evidence["lost"], evidence["acknowledged"]
-        yield _Count(f"{lost:,} of {total:,} acknowledged writes are lost", of_losses=True)
+        yield _Count(f"{lost:,} of {total:,} acknowledged writes are lost", counts_losses=True)
         return
     if evidence.get("terms"):
         lost = sum(term["writes"] for term in evidence["terms"])
-        yield _Count(TYPES["application-write-lost"].counted(lost), of_losses=True)
+        yield _Count(TYPES["application-write-lost"].counted(lost), counts_losses=True)
         return
-    if evidence.get("missing"):  # of counters
-        least, total = evidence["missing"], evidence["acknowledged"]
+    if evidence.get("missing"):  # the check `counter`
+        shortfall, total = evidence["missing"], evidence["acknowledged"]
         yield _Count(
             f"Acknowledged increments total {total:,}, but the final counter values are at least "
-            f"{least:,} too low"
+            f"{shortfall:,} too low"
         )
-    found = sorted(_by_type(claim), key=lambda its: (RANKS.index(its[0].rank), -its[1]))
-    for type, count in found[:KINDS]:
-        yield _Count(type.counted(count), of_losses=type.rank == "lost")
-    if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:  # of routes, the first ones
+    found = sorted(_counts_by_type(claim), key=lambda item: (RANKS.index(item[0].rank), -item[1]))
+    for type, count in found[:MAX_TYPES_PER_CHECK]:
+        yield _Count(type.counted(count), counts_losses=type.rank == "lost")
+    if isinstance(evidence.get("wrong"), list) and evidence["wrong"]:  # `routes` lists only some
         count = len(evidence["wrong"])
         yield _Count(f"At least {count} {'reply was' if count == 1 else 'replies were'} wrong")
     if evidence.get("invalid_keys") and evidence.get("keys", 0) > 1:
@@ -113,5 +127,5 @@ def _counted(claim: Verdict) -> Iterator[_Count]:
         yield _Count(f"Replies contradict each other on {wrong:,} of {keys:,} keys")
 
 
-def _capital(sentence: str) -> str:
+def _capitalize(sentence: str) -> str:
     return sentence[:1].upper() + sentence[1:]

@@ -1,7 +1,8 @@
-"""What the verdict of a run means to CI: its exit code, where some failures are known.
+"""Maps a run's verdict to an exit code for CI, given a baseline of known failures.
 
-Known are single claims, not runs: else a new violation beside a known one would pass. A known
-failure that did not occur is told and is no error, since faults do not show it in every run.
+A baseline lists individual checks rather than runs, so that a new violation still fails a run that
+also has a known failure. A known failure that did not occur is reported but is not an error,
+because faults do not trigger it in every run.
 """
 
 from __future__ import annotations
@@ -21,10 +22,18 @@ from harness.spec import Spec
 from harness.verdicts import CODES, PASSED, UNDECIDED, worst
 
 
-class Known(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Claims that are known to fail in some runs; all fields are patterns, in which `*` stands for
-    anything. `target`, `workload`, `nemesis`: those of the runs; the nemesis of a run with `--plan`
-    is `plan`. `why`: for the reader."""
+class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A baseline entry: checks that are known to fail in some runs.
+
+    All fields except `why` are patterns in which `*` matches anything.
+
+    Attributes:
+        claim: The id of the check.
+        target: The run's target.
+        workload: The run's workload.
+        nemesis: The run's faults; `plan` for a run with `--plan`.
+        why: An explanation to print with the result.
+    """
 
     claim: str
     target: str = "*"
@@ -32,33 +41,34 @@ class Known(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     nemesis: str = "*"
     why: str = ""
 
-    def is_of(self, spec: Spec) -> bool:
+    def applies_to(self, spec: Spec) -> bool:
+        """Return whether this entry applies to a run."""
         faults, patterns = spec.faults.split(","), self.nemesis.split(",")  # in any order
-        fits = [[fnmatchcase(fault, pattern) for pattern in patterns] for fault in faults]
+        matches = [[fnmatchcase(fault, pattern) for pattern in patterns] for fault in faults]
         return (
             fnmatchcase(spec.target, self.target)
             and fnmatchcase(spec.workload, self.workload)
             and (
                 fnmatchcase(spec.faults, self.nemesis)
-                or (all(map(any, fits)) and all(map(any, zip(*fits, strict=True))))
+                or (all(map(any, matches)) and all(map(any, zip(*matches, strict=True))))
             )
         )
 
     def claims(self, names: Iterable[str]) -> list[str]:
-        """Return the claims among some that it is about."""
+        """Return the check ids in `names` that this entry matches."""
         return [name for name in names if fnmatchcase(name, self.claim)]
 
 
-FORMAT = 1  # of baselines; those without a number have this one
+FORMAT = 1  # version of the baseline file format, and the default for a file without one
 
 
 class _Baseline(msgspec.Struct, forbid_unknown_fields=True):
     format: int = FORMAT
-    known: list[Known] = []
+    known: list[KnownFailure] = []
 
 
-def read_baseline(path: Path) -> list[Known]:
-    """Read known failures from a TOML file: a table `[[known]]` for each. Raises `UsageError`."""
+def read_baseline(path: Path) -> list[KnownFailure]:
+    """Read the `[[known]]` tables of a TOML baseline file. Raises `UsageError`."""
     tables = read_toml(path, "--baseline")
     check_known(path, tables.get("format"), FORMAT)
     try:
@@ -69,21 +79,27 @@ def read_baseline(path: Path) -> list[Known]:
 
 @dataclass(frozen=True, kw_only=True)
 class Outcome:
-    """`code`: the exit code. `why`: the reason of the verdict, without what is known; `headline`:
-    the same in a short sentence. `known`: claims that failed as known, with what is known of them.
-    `mended`: known failures of which nothing was seen in this run. `absent`: those that are about
-    no claim of this run."""
+    """The result of a run after the baseline is applied.
+
+    Attributes:
+        code: The exit code.
+        why: The reason for the verdict, ignoring known failures.
+        headline: The same reason as a short sentence.
+        known: The baseline entry of each check that failed as expected.
+        passed: The baseline entries whose checks all passed in this run.
+        absent: The baseline entries that match no check of this run.
+    """
 
     code: int
     why: str
     headline: str
-    known: Mapping[str, Known]
-    mended: Sequence[Known] = ()
-    absent: Sequence[Known] = ()
+    known: Mapping[str, KnownFailure]
+    passed: Sequence[KnownFailure] = ()
+    absent: Sequence[KnownFailure] = ()
 
     @property
     def notes(self) -> list[str]:
-        """What to tell of known failures, a sentence each."""
+        """One sentence for each baseline entry that the user should know about."""
         notes = [
             f"the check {claim} failed, which the baseline allows"
             + (f": {known.why}" if known.why else "")
@@ -92,7 +108,7 @@ class Outcome:
         notes += [
             f"the check {known.claim} passed, although the baseline lists it as a known failure: "
             "if it always passes, remove it from the baseline"
-            for known in self.mended
+            for known in self.passed
         ]
         return notes + [
             f"the baseline lists {k.claim}, but this run has no such check" for k in self.absent
@@ -101,30 +117,37 @@ class Outcome:
 
 @dataclass(frozen=True, kw_only=True)
 class Gate:
-    """`allow_unknown`: an unknown verdict passes. `baseline`: known failures, which pass."""
+    """The policy that decides whether a run passes in CI.
+
+    Attributes:
+        allow_unknown: An unknown verdict passes.
+        baseline: Known failures, which pass.
+    """
 
     allow_unknown: bool = False
-    baseline: Sequence[Known] = ()
+    baseline: Sequence[KnownFailure] = ()
 
     def outcome(self, spec: Spec, results: Results) -> Outcome:
         """Return the outcome of a run, which passes if every failure in it is known."""
         claims = {name: claim for name, claim in results.claims.items() if claim.judged}
-        here = [] if spec.expect == "invalid" else [k for k in self.baseline if k.is_of(spec)]
-        about = [(k, k.claims(claims)) for k in here]
-        known = {name: k for k, its in about for name in its if claims[name].valid is False}
-        mended = [k for k, its in about if its and all(claims[n].valid is True for n in its)]
+        entries = (
+            [] if spec.expect == "invalid" else [k for k in self.baseline if k.applies_to(spec)]
+        )
+        matches = [(k, k.claims(claims)) for k in entries]
+        known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
+        passed = [k for k, ids in matches if ids and all(claims[n].valid is True for n in ids)]
         code, why, headline = results.exit_code, results.why, results.headline or results.why
         if known:
             others = {name: claim for name, claim in claims.items() if name not in known}
-            left = worst(claim.valid for claim in others.values())
-            code = CODES[left]
-            if left is not True:
-                first, claim = next(each for each in others.items() if each[1].valid == left)
+            remaining = worst(claim.valid for claim in others.values())
+            code = CODES[remaining]
+            if remaining is not True:
+                first, claim = next(each for each in others.items() if each[1].valid == remaining)
                 why = f"{first}: {claim.why}"
                 headline = f"{first}: {claim.headline or claim.why}"
         if code == UNDECIDED and self.allow_unknown:
             code = PASSED
-        absent = [k for k, its in about if not its]
+        absent = [k for k, ids in matches if not ids]
         return Outcome(
-            code=code, why=why, headline=headline, known=known, mended=mended, absent=absent
+            code=code, why=why, headline=headline, known=known, passed=passed, absent=absent
         )

@@ -1,8 +1,9 @@
-"""The result of a run, or of one claim, in a sentence that fits into two lines.
+"""Builds the headline of a run or a check: its result in a sentence of at most two lines.
 
-It names the anomaly, the key and what had happened to the database in between, from the first of
-all violations. After data loss, the run's headline adds the size of the loss and the number of
-failovers. Each is less than `LONGEST` characters long, whatever names and values there are.
+A headline names the most severe violation: the anomaly, the key, and the fault or promotion that
+preceded it. After data loss, the run's headline adds the size of the loss and the number of
+failovers. Every headline is shorter than `MAX_HEADLINE_CHARS`, however long its keys and values
+are.
 """
 
 from __future__ import annotations
@@ -17,83 +18,93 @@ from harness.history.record import Results, Scope, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 from harness.history.wording import named
-from harness.judging.causes import cause
+from harness.judging.causes import likely_cause
 from harness.judging.extent import lost_of_acknowledged
-from harness.judging.moment import ends, lost
+from harness.judging.moment import endpoints, loss_window_of
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
 
-LONGEST: Final = 200
-OPEN: Final = "Inconclusive"
-KINDS_MAX: Final = 3  # of faults that are named
-NEAR_NS: Final = 250_000_000  # between a fault and the outage that is told as coming after it
-_ENDS: Final = re.compile(r"[;:,] ")
+MAX_HEADLINE_CHARS: Final = 200
+INCONCLUSIVE: Final = "Inconclusive"
+MAX_FAULT_KINDS: Final = 3  # named in the headline of a valid run
+OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
+_CLAUSE_END: Final = re.compile(r"[;:,] ")
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:
-    """Return results with their violations, a headline for the run, and a headline for each claim
-    that does not hold."""
+    """Return the results with violations, a run headline, and headlines for failed checks.
+
+    Checks with an unknown verdict get a headline too.
+    """
     claims = dict(results.claims)
     why = results.why
-    told: dict[str, str] = {}
+    headlines: dict[str, str] = {}
     found = violations(results, recorded)
     for violation in found:
-        if violation.claim not in told:
-            told[violation.claim] = of_violation(violation, recorded)
-    for name, headline in told.items():
-        its = [each for each in found if each.claim == name]
-        claim = with_diagnoses(claims[name], its)
-        cited = _citing_worst(claim.why, its)
+        if violation.claim not in headlines:
+            headlines[violation.claim] = violation_headline(violation, recorded)
+    for name, headline in headlines.items():
+        of_check = [each for each in found if each.claim == name]
+        claim = with_diagnoses(claims[name], of_check)
+        cited = _citing_worst(claim.why, of_check)
         why = why.replace(f"{name}: {claim.why}", f"{name}: {cited}")
         claims[name] = replace(claim, headline=headline, why=cited)
     for name, claim in claims.items():
         if claim.judged and claim.valid == UNKNOWN:
-            claims[name] = replace(claim, headline=_fitting([f"{OPEN}: {claim.why}", OPEN]))
-    first = next(iter(told.values()), "")
+            claims[name] = replace(
+                claim, headline=_first_that_fits([f"{INCONCLUSIVE}: {claim.why}", INCONCLUSIVE])
+            )
+    first = next(iter(headlines.values()), "")
     if found and found[0].rank == "lost":
         first = _with_size_of_loss(first, found[0], results)
-    headline = _of_run(results, first, claims)
+    headline = _run_headline(results, first, claims)
     records = [each.record() for each in found]
     return replace(results, claims=claims, why=why, headline=headline, violations=records)
 
 
 def _citing_worst(why: str, found: Sequence[Violation]) -> str:
-    """Return a check's reason with the counterexample that its headline and the report cite. A
-    checker cites the first violation that it found, whereas `found` begins with the worst."""
+    """Return a check's reason, changed to cite the same counterexample as its headline.
+
+    A checker cites the first violation that it found, whereas `found` begins with the most severe.
+    """
     endings = [each.sentence for each in found if each.sentence and why.endswith(each.sentence)]
     return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
 
 
 def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str:
-    """Append how many writes were lost, if a check counted them. The counterexample's details make
-    way if both do not fit."""
+    """Append the number of lost writes, if a check counted them.
+
+    If the result is too long, the details of the counterexample are dropped.
+    """
     counts = lost_of_acknowledged(results)
     if counts is None:
         return headline
-    gone, total = counts
+    lost_count, total = counts
     failovers = len(results.tested.failovers or ()) if results.tested else 0
     had = f"had {counted(failovers, 'failover')} and " if failovers else ""
-    size = f"The run {had}lost {gone:,} of {counted(total, 'acknowledged write')}"
+    size = f"The run {had}lost {lost_count:,} of {counted(total, 'acknowledged write')}"
     starts = (headline, headline.partition(": ")[0], worst.heading or headline)
-    return next((each for start in starts if len(each := f"{start}. {size}") < LONGEST), headline)
+    return next(
+        (each for start in starts if len(each := f"{start}. {size}") < MAX_HEADLINE_CHARS), headline
+    )
 
 
-def _of_run(results: Results, first: str, claims: dict[str, Verdict]) -> str:
+def _run_headline(results: Results, first: str, claims: dict[str, Verdict]) -> str:
     if results.valid is False:
         allowed = f"{first}; the persistence settings may explain this"
-        return allowed if results.by_settings and len(allowed) < LONGEST else first
+        return allowed if results.by_settings and len(allowed) < MAX_HEADLINE_CHARS else first
     if results.valid == UNKNOWN:
-        open_ones = (each.headline for each in claims.values() if each.headline)
-        return next(open_ones, OPEN)
-    clean = _of_valid_run(results.tested)
+        inconclusive = (each.headline for each in claims.values() if each.headline)
+        return next(inconclusive, INCONCLUSIVE)
+    clean = _valid_run_headline(results.tested)
     # With a write concern, linearizability is measured but does not decide the verdict.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
         return f"{clean}. The history is not linearizable, which WAIT does not guarantee"
     return clean
 
 
-def _of_valid_run(tested: Scope | None) -> str:
+def _valid_run_headline(tested: Scope | None) -> str:
     """Return `No violations in 14,587 operations under 8 network partitions`."""
     if tested is None:
         return "No violations found"
@@ -104,39 +115,45 @@ def _of_valid_run(tested: Scope | None) -> str:
         return f"{clean}; no fault {'had an effect' if injected else 'was injected'}"
     noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
     clean += f" under {counted(sum(each.effective for each in tested.faults.values()), noun)}"
-    names = listed([named(kind, tested) for kind in kinds], KINDS_MAX)
+    names = listed([named(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
     if kinds == ["partition"] and tested.faults["partition"].only_clients:
         return f"{clean} between clients and servers only"
-    return clean if names == "partition" else _fitting([f"{clean}: {names}", clean])
+    return clean if names == "partition" else _first_that_fits([f"{clean}: {names}", clean])
 
 
 def _is_partition(fault: str) -> bool:
     return fault == "partition" or fault.startswith("partition-")
 
 
-def of_violation(violation: Violation, recorded: Recorded) -> str:
+def violation_headline(violation: Violation, recorded: Recorded) -> str:
     """Return a violation as a headline."""
-    after = _after(violation, recorded)
+    after = _cause_clause(violation, recorded)
     if not violation.heading:
         return _from_sentence(violation, after)
     heading, summary = violation.heading, violation.summary or violation.sentence
     if violation.id == "availability":
         summary = summary.partition("; ")[0]  # the longest outage
-    return _fitting([f"{heading}{after}: {summary}", f"{heading}: {summary}", f"{heading}{after}"])
+    return _first_that_fits(
+        [f"{heading}{after}: {summary}", f"{heading}: {summary}", f"{heading}{after}"]
+    )
 
 
-def _after(violation: Violation, recorded: Recorded) -> str:
-    """Return what happened within the counterexample, as ` after n2 was promoted`."""
+def _cause_clause(violation: Violation, recorded: Recorded) -> str:
+    """Return the likely cause of a violation as a clause, such as ` after n2 was promoted`."""
     if violation.start_ns is None or violation.end_ns is None:
         return ""
     if violation.id == "availability":
-        found = cause(recorded, violation.start_ns - NEAR_NS, violation.start_ns + NEAR_NS)
-    elif pairs := ends(violation, recorded):
+        found = likely_cause(
+            recorded,
+            violation.start_ns - OUTAGE_CAUSE_WINDOW_NS,
+            violation.start_ns + OUTAGE_CAUSE_WINDOW_NS,
+        )
+    elif pairs := endpoints(violation, recorded):
         first, then = pairs
         begin, end = min(first.invoke.time, then.invoke.time), (then.done or then.invoke).time
         node = None if first is then else node_of(first)
-        begin, end, node = lost(violation, first, then, recorded) or (begin, end, node)
-        found = cause(
+        begin, end, node = loss_window_of(violation, first, then, recorded) or (begin, end, node)
+        found = likely_cause(
             recorded, begin, end, node, node_of(then) if recorded.on_primary(then) else None,
             timed=violation.rank == "time", span=(violation.start_ns, violation.end_ns),
         )  # fmt: skip
@@ -146,31 +163,37 @@ def _after(violation: Violation, recorded: Recorded) -> str:
 
 
 def _from_sentence(violation: Violation, after: str) -> str:
-    """Return `On key 4, an element was read that was never added: …`, for a type without a
-    heading. `after`: what happened meanwhile."""
+    """Return the headline for a violation type that has no heading template.
+
+    Example: `On key 4, an element was read that was never added: …`. `after` is the clause from
+    `_cause_clause`.
+    """
     type = violation.type
-    if not type.one:  # of a user's claim
-        broken = f"The check {violation.claim} failed"
-        return _fitting([f"{broken}: {violation.sentence}", broken])
-    told = f"{'an' if type.one[0] in 'aeiou' else 'a'} {type.one}"
+    if not type.one:  # a user-defined check
+        failed = f"The check {violation.claim} failed"
+        return _first_that_fits([f"{failed}: {violation.sentence}", failed])
+    anomaly = f"{'an' if type.one[0] in 'aeiou' else 'a'} {type.one}"
     rest = violation.sentence.removeprefix(f"{type.noun} {violation.key}: ")
     if rest != violation.sentence:
         where, starts = subject(type.noun, violation.keys), type.one.startswith(type.noun)
-        told = type.one.replace(type.noun, where, 1) if starts else f"on {where}, {told}"
-    # At the end, the cause would seem to belong to the last clause.
-    whole = f"{after.strip()}, {told}" if after else told
-    whole, told = (each[0].upper() + each[1:] for each in (whole, told))
-    return _fitting([f"{whole}: {rest}", whole, told])
+        anomaly = type.one.replace(type.noun, where, 1) if starts else f"on {where}, {anomaly}"
+    # The cause goes first: at the end, it would seem to belong to the last clause.
+    whole = f"{after.strip()}, {anomaly}" if after else anomaly
+    whole, anomaly = (each[0].upper() + each[1:] for each in (whole, anomaly))
+    return _first_that_fits([f"{whole}: {rest}", whole, anomaly])
 
 
-def _fitting(options: Sequence[str]) -> str:
-    """Return the first text that fits. If that is a short one, it gets the next clause of the whole
-    one, too."""
-    fits = next((each for each in options if len(each) < LONGEST), "")
+def _first_that_fits(options: Sequence[str]) -> str:
+    """Return the first of `options`, longest first, that fits into a headline.
+
+    If that option is a prefix of the longest one, it is extended by the next clause where possible.
+    If no option fits, the longest is truncated.
+    """
+    fits = next((each for each in options if len(each) < MAX_HEADLINE_CHARS), "")
     if fits == options[0] or not options[0].startswith(fits):
         return fits
-    stops = (found.start() for found in _ENDS.finditer(options[0]))
-    clause = next((options[0][:end] for end in stops if len(fits) < end < LONGEST), "")
+    stops = (found.start() for found in _CLAUSE_END.finditer(options[0]))
+    clause = next((options[0][:end] for end in stops if len(fits) < end < MAX_HEADLINE_CHARS), "")
     if clause and clause.count("[") == clause.count("]"):
         return clause
-    return fits or f"{options[0][: LONGEST - 2].rpartition(' ')[0]}…"
+    return fits or f"{options[0][: MAX_HEADLINE_CHARS - 2].rpartition(' ')[0]}…"

@@ -1,8 +1,8 @@
-"""Judges a recorded history: from its claims to the verdict of the whole run.
+"""Runs all checkers on a recorded history and combines their verdicts into the run's verdict.
 
-Everything that the verdict depends on is in the history and in test.json, so nothing is looked up
-here by name: the same files get the same verdict, whatever has become of the target's code. Only
-the workload is an object, as its claims are code.
+The verdict depends only on the history, test.json and the workload, whose checkers are code. The
+target is never loaded, so a stored run gets the same verdict even after the target's code has
+changed.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from harness.checkers.datatypes.expiry import ByTrueTime, has_wrong_clocks
 from harness.checkers.durability.acknowledged import (
     AcknowledgedOnly,
     Measurement,
-    TellsDependencies,
+    ReportsDependencies,
 )
-from harness.checkers.durability.interference import OtherPrograms, excused
-from harness.checkers.durability.wait import KeptByReplicas
-from harness.checkers.guarantees import within_promises
+from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
+from harness.checkers.durability.wait import WaitDurability
+from harness.checkers.guarantees import apply_guarantees
 from harness.checkers.health.availability import Availability, Recovers, hardly_served
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.exit_code import ExitCode
@@ -29,8 +29,8 @@ from harness.checkers.replication.routes import TrueRoutes
 from harness.checkers.replication.slots import OneOwner
 from harness.checkers.replication.split_brain import OnePrimary
 from harness.checkers.scope import (
+    barely_tested,
     bypassed_disks,
-    hardly_tested,
     omitted_operations,
     scope_of,
     unaffected_clocks,
@@ -52,14 +52,14 @@ from harness.history.faults import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
-from harness.judging.expectation import expectation
+from harness.judging.expectation import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
 
 # What each optional probe of a database checks; see `harness.db.Probes.unchecked`.
-PROBED = {
+PROBE_SUBJECTS = {
     "compare_replicas": "replica divergence",
     "await_writes": "writes after recovery",
     "check_routes": "routing tables",
@@ -74,33 +74,41 @@ def judge(
     warnings: Sequence[str] = (),
     say: Callable[[str], None] = lambda text: None,
 ) -> Results:
-    """Check every claim of the workload, coverage, and the measurements. A history of another
-    workload may raise `ValueError`, `TypeError`, `LookupError` or `AttributeError`. `say` receives
-    the progress line."""
+    """Run the workload's checks and the generic checks, and return the run's results.
+
+    `say` receives progress messages. A history that another workload recorded may raise
+    `ValueError`, `TypeError`, `LookupError` or `AttributeError`.
+    """
     spec = record.spec
-    found = scope_of(recorded, workload, record.nodes or node_names(spec.node_count))
-    own = _of_concern(workload, recorded, record)
-    checkers = own | _by_true_time(own, recorded) | _checkers(workload, recorded, record, found)
+    scope = scope_of(recorded, workload, record.nodes or node_names(spec.node_count))
+    workload_checkers = _workload_checkers(workload, recorded, record)
+    checkers = (
+        workload_checkers
+        | _true_time_checker(workload_checkers, recorded)
+        | _generic_checkers(workload, recorded, record, scope)
+    )
     checked = {}
     for number, (name, checker) in enumerate(checkers.items(), 1):
         say(f"checking {number} of {len(checkers)}: {title(name)}")
         checked[name] = checker.check(recorded)
-    about_data = {*own, "waited", "copies"}
-    claims = excused(checked, about_data, recorded)
-    under = (record.asked or Asked()).under
-    claims = within_promises(claims, under, recorded, own)
+    data_checks = {*workload_checkers, "waited", "copies"}
+    claims = excuse_interference(checked, data_checks, recorded)
+    guarantees = (record.asked or Asked()).under
+    claims = apply_guarantees(claims, guarantees, recorded, workload_checkers)
     valid = worst(v.valid for v in claims.values() if v.judged)
-    if (
-        valid == claims["coverage"].valid == UNKNOWN
-    ):  # what was not tested is why the other claims are open
+    # The first decisive check leads the explanation. Missing coverage is often the reason that
+    # other checks are unknown.
+    if valid == claims["coverage"].valid == UNKNOWN:
         claims = {"coverage": claims["coverage"], **claims}
     if claims["crashes"].valid is False:  # a crash often causes the other violations
         claims = {"crashes": claims["crashes"], **claims}
     decisive = {n: f"{n}: {v.why}" for n, v in claims.items() if v.judged and v.valid == valid}
     first = next(iter(decisive), "")
     why = decisive[first] if valid is False else "; ".join(decisive.values())
-    # What the workload claims is about its data; the other claims fail for other reasons.
-    by_settings = valid is False and record.volatile is not None and first in {*own, "waited"}
+    # Persistence settings can explain only the failure of a check on the data.
+    by_settings = (
+        valid is False and record.volatile is not None and first in {*workload_checkers, "waited"}
+    )
     why = (
         f"the target's settings allow data loss when a node is killed: {why}"
         if by_settings
@@ -108,72 +116,78 @@ def judge(
     )
     if spec.beyond_tolerance and valid is False:
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
-    hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
-    told = [*hardly_tested(found, record), *unaffected_clocks(recorded)]
-    away = hardly_served(checked["availability"], faults=bool(record.faults))
+    bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
+    caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
+    low_availability = hardly_served(checked["availability"], faults=bool(record.faults))
     # A script blocks its few clients on purpose, so low availability does not weaken its result.
-    told += [] if away is None or isinstance(workload, Scripted) else [away]
-    told += workload.notes()
-    told += _promised(under, valid)
-    notes = [*warnings, *told, *_notes(recorded, record, hits)]
+    caveats += (
+        [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
+    )
+    caveats += workload.notes()
+    caveats += _guarantee_notes(guarantees, valid)
+    notes = [*warnings, *caveats, *_notes(recorded, record, bug_hits)]
     results = Results(
-        valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=hits,
-        by_settings=by_settings, tested=found,
+        valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=bug_hits,
+        by_settings=by_settings, tested=scope,
     )  # fmt: skip
     results = with_headlines(results, recorded)
-    results.warnings += expectation(results, record, fenced=recorded.fenced)
+    results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     return results
 
 
-def _by_true_time(own: Mapping[str, Checker], recorded: Recorded) -> dict[str, Checker]:
-    """Return the measurement of deadlines, if the workload has any and faults have set clocks."""
-    claim = own.get("ttl") or own.get("exclusive")
-    return {"true-time": ByTrueTime(claim)} if claim and has_wrong_clocks(recorded) else {}
-
-
-def _promised(under: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
-    """Yield what the target promises under the faults of a run that is not valid."""
-    for kind, promise in under.items():
-        if promise.binds and valid is False:
-            yield f"the target's guarantee under {kind} faults is: {promise.says}"
-        elif not promise.binds and valid is not True:
-            yield f"the target guarantees nothing under {kind} faults: {promise.says}"
-
-
-def _checkers(
-    workload: Workload, recorded: Recorded, record: RunRecord, found: Scope
+def _true_time_checker(
+    workload_checkers: Mapping[str, Checker], recorded: Recorded
 ) -> dict[str, Checker]:
-    """Return the claims that are judged, or measured, whatever the workload."""
+    """Return the `true-time` measurement if the workload uses expiry and faults changed clocks."""
+    checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
+    return {"true-time": ByTrueTime(checker)} if checker and has_wrong_clocks(recorded) else {}
+
+
+def _guarantee_notes(guarantees: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
+    """Yield the target's guarantees under the injected faults, unless the run is valid."""
+    for kind, guarantee in guarantees.items():
+        if guarantee.binds and valid is False:
+            yield f"the target's guarantee under {kind} faults is: {guarantee.says}"
+        elif not guarantee.binds and valid is not True:
+            yield f"the target guarantees nothing under {kind} faults: {guarantee.says}"
+
+
+def _generic_checkers(
+    workload: Workload, recorded: Recorded, record: RunRecord, scope: Scope
+) -> dict[str, Checker]:
+    """Return the checks and measurements that are independent of the workload."""
     spec = record.spec
     waited = any(op.everywhere for op in recorded.history)
-    kept = KeptByReplicas(_harming("memory", record), _harming("slots", record))
+    wait_checker = WaitDurability(
+        _faults_that_harm("memory", record), _faults_that_harm("slots", record)
+    )
     settles = record.faults or recorded.events.of(Settled)
     asked = record.asked or Asked()
     broken = recorded.events.of(InvariantBroken)
     return {
         **({"invariants": Invariants()} if asked.invariants or broken else {}),
         "replies": RepliesOfTheRightKind(),
-        # An application may well ask replicas.
+        # A recorded application may read from replicas on purpose.
         **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
         **({} if isinstance(workload, Scripted) else {"copies": SameCopies()}),
-        **({"consumers": SameConsumers()} if _has_groups(recorded) else {}),
-        **({"others": OtherPrograms()} if recorded.events.of(OthersSeen) else {}),
+        **({"consumers": SameConsumers()} if _has_consumer_groups(recorded) else {}),
+        **({"others": UnrecordedTraffic()} if recorded.events.of(OthersSeen) else {}),
         **({"slots": OneOwner()} if recorded.events.of(SlotsSeen) else {}),
         **({"routes": TrueRoutes()} if recorded.events.of(RoutesSeen) else {}),
         **({"one-primary": OnePrimary()} if recorded.events.of(RivalsSeen) else {}),
-        **({"waited": kept} if waited else {}),
+        **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
-        "damage": UnexplainedDamage(_harming("disks", record)),
+        "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
         **({"recovers": Recovers(spec.max_recovery_s)} if settles else {}),
         "coverage": Coverage(
             minimum=workload.minimum if asked.minimum is None else asked.minimum,
             faults=_required_faults(record),
-            drawn=spec.nemesis == ALL,
+            random_faults=spec.nemesis == ALL,
             final=workload.final() is not None,
-            least_ok=spec.require_ok,
-            least_faults=spec.require_faults,
-            tested=found,
-            untested=[*untested(found, record), *bypassed_disks(recorded)],
+            min_ok=spec.require_ok,
+            min_faults=spec.require_faults,
+            tested=scope,
+            untested=[*untested(scope, record), *bypassed_disks(recorded)],
         ),
         "availability": Availability(
             spec.max_unavailable_s,
@@ -187,11 +201,11 @@ def _checkers(
     }
 
 
-def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[str]:
-    """Yield what a reader of the verdict must know beside it. `hits`: of a deliberate bug."""
+def _notes(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
+    """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
     if record.asked is not None and record.asked.unchecked:
-        checks = [PROBED.get(probe, probe) for probe in record.asked.unchecked]
+        checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
         yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
     gone = [node for event in recorded.events.of(Compared) for node in event.what.gone]
     if gone:
@@ -216,13 +230,13 @@ def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[
             "half of the clients ignored failovers and kept using their primary until it returned "
             "an error or timed out (--clients stubborn)"
         )
-    drawn = spec.world is not None and "rate" in spec.world.drawn
-    if spec.rate not in (0, Spec().rate) and not drawn:  # the workload may want fewer than usual
+    random_rate = spec.world is not None and "rate" in spec.world.drawn
+    if spec.rate not in (0, Spec().rate) and not random_rate:  # a workload may lower the default
         slower = unsent(recorded, spec.rate)
         if slower is not None:
             yield slower
     if spec.bug is not None:
-        times = "an unknown number of times" if hits is None else counted(hits, "time")
+        times = "an unknown number of times" if bug_hits is None else counted(bug_hits, "time")
         yield f"the bug {spec.bug} was enabled deliberately with --bug and was triggered {times}"
     if record.no_room:
         yield (
@@ -238,34 +252,44 @@ def _notes(recorded: Recorded, record: RunRecord, hits: int | None) -> Iterator[
         )
 
 
-def _of_concern(workload: Workload, recorded: Recorded, record: RunRecord) -> dict[str, Checker]:
-    """Return the workload's claims. With a write concern, on a target whose answers may depend on
-    what is not acknowledged yet, they are judged without such answers, and linearizability is
-    measured with them, too."""
-    claims = workload.claims()
-    whole = claims.get("linearizable")
-    if record.spec.write_concern == "none" or recorded.fenced or whole is None:
-        return claims
-    if not isinstance(workload, TellsDependencies):
-        return claims
-    judged = {name: AcknowledgedOnly(claims[name], workload) for name in sorted(workload.protected)}
-    judged["acknowledged"] = AcknowledgedOnly(whole, workload, alone=not judged)
-    return {**claims, **judged, "linearizable": Measurement(whole)}
+def _workload_checkers(
+    workload: Workload, recorded: Recorded, record: RunRecord
+) -> dict[str, Checker]:
+    """Return the workload's checkers, adapted to the write concern.
+
+    On a target that is not fenced, a reply may depend on a write that is not yet acknowledged. With
+    a write concern, such replies are excluded from the checks that decide the verdict, and
+    linearizability of the full history is only measured.
+    """
+    checkers = workload.claims()
+    linearizable = checkers.get("linearizable")
+    if record.spec.write_concern == "none" or recorded.fenced or linearizable is None:
+        return checkers
+    if not isinstance(workload, ReportsDependencies):
+        return checkers
+    decisive = {
+        name: AcknowledgedOnly(checkers[name], workload) for name in sorted(workload.protected)
+    }
+    decisive["acknowledged"] = AcknowledgedOnly(linearizable, workload, alone=not decisive)
+    return {**checkers, **decisive, "linearizable": Measurement(linearizable)}
 
 
-def _has_groups(recorded: Recorded) -> bool:
-    """Return whether nodes were compared that have consumers of streams."""
+def _has_consumer_groups(recorded: Recorded) -> bool:
+    """Return whether the replica comparison included consumer groups of streams."""
     return any(event.what.groups for event in recorded.events.of(Compared))
 
 
-def _harming(what: str, record: RunRecord) -> list[str]:
-    """Return the kinds of fault in the plan that may harm something: see `Asked.harms`."""
+def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:
+    """Return the planned fault kinds that can damage `resource`; see `Asked.harms`."""
     harms = record.asked.harms if record.asked is not None else {}
-    return [kind for kind in record.faults if what in harms.get(kind, ())]
+    return [kind for kind in record.faults if resource in harms.get(kind, ())]
 
 
 def _required_faults(record: RunRecord) -> list[str]:
-    """Return the kinds of fault that must have had an effect: those of the plan, and those that
-    were named but had no room in it. With `all`, kinds without room don't matter."""
+    """Return the fault kinds that must have an effect for the run to be valid.
+
+    These are the planned kinds, and the requested kinds that did not fit into the time limit. With
+    `--nemesis all`, kinds that did not fit are not required.
+    """
     named = record.no_room if record.spec.nemesis != ALL else []
     return [*record.faults, *named]

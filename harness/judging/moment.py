@@ -1,8 +1,8 @@
-"""When a violation happened: between which two operations, and when its value was lost.
+"""Locates a violation in time: between which two operations, and when its value was lost.
 
-Between a write and the read that shows its loss there may be several failovers and restarts. The
-reads in between show which one lost it: the value existed until the last read that returned it, and
-was gone when the next read did not.
+Several failovers and restarts may lie between a write and the read that exposes its loss. The reads
+in between show which of them lost the write: the value existed until the last read that returned
+it, and was gone by the next read that did not.
 """
 
 from __future__ import annotations
@@ -19,146 +19,175 @@ from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.violations.wording import brief, node_of
 
-_OF_SUMS: Final = frozenset({"increments-lost", "counter-stale-read"})
-_OF_REMOVALS: Final = frozenset({"lost-removal", "stale-removal"})
-Presence = Callable[[Pair], bool | None]  # whether a value is there; None if a reply does not show
+_COUNTER_TYPES: Final = frozenset({"increments-lost", "counter-stale-read"})
+_REMOVAL_TYPES: Final = frozenset({"lost-removal", "stale-removal"})
+# Returns whether a reply contains a value, or None if the reply says nothing about the value.
+Presence = Callable[[Pair], bool | None]
 
 
 class LossWindow(NamedTuple):
-    """A value was there at `since`, at `node`, and may have been until `until`; times in ns."""
+    """The interval in which a value was lost, in ns.
+
+    Attributes:
+        since: The last time that the value is known to have existed.
+        until: The time by which it was gone.
+        node: The node that had the value at `since`.
+    """
 
     since: int
     until: int
     node: str | None
 
 
-class Moment(NamedTuple):
-    """When a violation happened, in ns: from the last reply that still has the lost value until the
-    first that lacks it, or else from the reply of its first operation until the one that shows it.
-    `told`: what happened meanwhile, as (time, text). `gone`: when it was lost, if anything was."""
+class ViolationInterval(NamedTuple):
+    """The interval in which a violation happened, in ns.
+
+    For a lost value, the interval runs from the last reply that contains the value to the first
+    reply that lacks it. Otherwise it runs from the reply of the first operation to the incorrect
+    reply.
+
+    Attributes:
+        begin: The start of the interval.
+        end: The end of the interval.
+        annotations: The relevant events, as (time, text).
+        loss: When the value was lost; None if nothing was lost.
+    """
 
     begin: int
     end: int
-    told: Sequence[tuple[int, str]]
-    gone: LossWindow | None = None
+    annotations: Sequence[tuple[int, str]]
+    loss: LossWindow | None = None
 
 
-def moment(results: Results, recorded: Recorded) -> Moment | None:
-    """Return when the most severe violation happened; None if that is not known."""
+def violation_interval(results: Results, recorded: Recorded) -> ViolationInterval | None:
+    """Return the interval of the most severe violation, or None if it is not known."""
     worst = next(iter(violations(results, recorded)), None)
     if worst is None or worst.start_ns is None or worst.end_ns is None:
         return None
     if worst.id == "availability":
-        return Moment(worst.start_ns, worst.end_ns, [
+        return ViolationInterval(worst.start_ns, worst.end_ns, [
             (worst.start_ns, "the outage began: no operation succeeded after this"),
             (worst.end_ns, "the outage ended: an operation succeeded, or all faults were healed"),
         ])  # fmt: skip
-    found = ends(worst, recorded)
+    found = endpoints(worst, recorded)
     if found is None:
         return None
-    first, then = found
-    did = {each.index: each.what for each in worst.operations}
-    told = sorted({_reply(pair, did) for pair in found})
-    begin, end = told[0][0] if told[1:] else first.invoke.time, told[-1][0]
-    gone = None if first is then else lost(worst, first, then, recorded)
-    if gone is None:
-        return Moment(begin, end, told)
-    still, no_more = _seen(worst)
-    if begin < gone.since:
-        begin = gone.since
-        told.append((begin, f"another client saw that {still}"))
-    if gone.until < min(end, (then.done or then.invoke).time):
-        end = gone.until
-        told.append((end, f"another client saw that {no_more}"))
-    return Moment(begin, end, sorted(told), gone)
+    first, exposing = found
+    descriptions = {each.index: each.what for each in worst.operations}
+    annotations = sorted({_annotation(pair, descriptions) for pair in found})
+    begin, end = annotations[0][0] if annotations[1:] else first.invoke.time, annotations[-1][0]
+    loss = None if first is exposing else loss_window_of(worst, first, exposing, recorded)
+    if loss is None:
+        return ViolationInterval(begin, end, annotations)
+    before, after = _before_and_after(worst)
+    if begin < loss.since:
+        begin = loss.since
+        annotations.append((begin, f"another client saw that {before}"))
+    if loss.until < min(end, (exposing.done or exposing.invoke).time):
+        end = loss.until
+        annotations.append((end, f"another client saw that {after}"))
+    return ViolationInterval(begin, end, sorted(annotations), loss)
 
 
-def ends(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | None:
-    """Return the operation that a violation starts with and the one whose reply is wrong, which may
-    be the same; None if it has no operations."""
+def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | None:
+    """Return a violation's first operation and the operation with the incorrect reply.
+
+    The two may be the same. Returns None if the violation has no operations.
+    """
     if violation.wrong is None:
         return None
-    then = recorded.by_index[violation.wrong]
+    exposing = recorded.by_index[violation.wrong]
     if violation.first is not None:
-        return recorded.by_index[violation.first], then
+        return recorded.by_index[violation.first], exposing
     pairs = [recorded.by_index[each.index] for each in violation.operations]
-    others = [pair for pair in pairs if pair is not then] or [then]
+    others = [pair for pair in pairs if pair is not exposing] or [exposing]
     if violation.witness is None:
-        return others[0], then
+        return others[0], exposing
     # Of many operations, the last one before the last fault is the most informative.
     before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
     faults = [began.index for began, _ in recorded.events.faults() if began.happened]
     disturbed = max((index for index in faults if index < violation.wrong), default=violation.wrong)
-    elsewhere = [pair for pair in before if pair.type == "ok" and node_of(pair) != node_of(then)]
+    elsewhere = [
+        pair for pair in before if pair.type == "ok" and node_of(pair) != node_of(exposing)
+    ]
     earlier = [pair for pair in before if pair.invoke.index < disturbed]
-    return (elsewhere or earlier or before)[-1], then
+    return (elsewhere or earlier or before)[-1], exposing
 
 
-def lost(violation: Violation, first: Pair, then: Pair, recorded: Recorded) -> LossWindow | None:
-    """Return when the value that a violation misses disappeared; None if it misses nothing."""
-    if not violation.type.missing or (first is then and violation.first is None):
+def loss_window_of(
+    violation: Violation, first: Pair, exposing: Pair, recorded: Recorded
+) -> LossWindow | None:
+    """Return the interval in which a violation's missing value was lost, if it has one."""
+    if not violation.type.missing or (first is exposing and violation.first is None):
         return None
-    if violation.id in _OF_SUMS:
-        presence = of_sum(violation.value)
+    if violation.id in _COUNTER_TYPES:
+        presence = sum_presence(violation.value)
     elif first.invoke.f == "push" and violation.witness is None:
-        presence = of_element(violation.value, first)
+        presence = element_presence(violation.value, first)
     else:
-        presence = of_value(violation.value, first, removed=violation.id in _OF_REMOVALS)
-    return loss_window(presence, first, None if first is then else then, recorded)
+        presence = value_presence(violation.value, first, removed=violation.id in _REMOVAL_TYPES)
+    return loss_window(presence, first, None if first is exposing else exposing, recorded)
 
 
-def _seen(violation: Violation) -> tuple[str, str]:
-    """Return what a client saw before a violation happened, and afterwards."""
+def _before_and_after(violation: Violation) -> tuple[str, str]:
+    """Return descriptions of the state before and after a value was lost."""
     value = "the value" if violation.value is None else brief(violation.value)
-    if violation.id in _OF_REMOVALS:
+    if violation.id in _REMOVAL_TYPES:
         return f"{value} was still absent", f"{value} had reappeared"
-    if violation.id in _OF_SUMS:
+    if violation.id in _COUNTER_TYPES:
         return "the counter had not yet decreased", "the counter had decreased"
     return f"{value} was still present", f"{value} was missing"
 
 
-def _reply(pair: Pair, did: Mapping[int, str]) -> tuple[int, str]:
-    """Return when an operation was answered, or else invoked, and what it did."""
+def _annotation(pair: Pair, descriptions: Mapping[int, str]) -> tuple[int, str]:
+    """Return the time and a description of an operation's reply, or else of its invocation."""
     end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
     node = brief(node_of(pair) or "the database")
     client = client_name(pair.invoke.process)
-    return end.time, f"{client} at {node}: {did.get(pair.invoke.index, '')}"
+    return end.time, f"{client} at {node}: {descriptions.get(pair.invoke.index, '')}"
 
 
 def loss_window(
-    presence: Presence, first: Pair, then: Pair | None, recorded: Recorded
+    presence: Presence, first: Pair, exposing: Pair | None, recorded: Recorded
 ) -> LossWindow:
-    """Return when the effect of `first` was lost. `then`: the operation that lacks it; None if only
-    the end of the run shows the loss."""
+    """Return the interval in which the effect of `first` was lost.
+
+    `exposing` is the operation whose reply lacks the effect, or None if only the end of the run
+    shows the loss.
+    """
     since, node = first.invoke.time, (first.done or first.invoke).node
-    wrote = (first.done or first.invoke).time
-    until = gone = recorded.ended_at if then is None else (then.done or then.invoke).time
+    written_at = (first.done or first.invoke).time
+    until = gone_by = (
+        recorded.ended_at if exposing is None else (exposing.done or exposing.invoke).time
+    )
     if not _is_keyed(first):
         return LossWindow(since, until, node)
     for pair in recorded.primary_pairs:
-        if then is not None and pair.invoke.index >= then.invoke.index:
+        if exposing is not None and pair.invoke.index >= exposing.invoke.index:
             break
         if pair.done is None or pair.type != "ok" or pair.invoke.time <= since:
             continue
         if not _is_keyed(pair) or pair.value[0] != first.value[0]:
             continue
-        there = presence(pair)
-        if there:
-            since, node, gone = pair.invoke.time, pair.done.node, until
-        elif there is False and gone == until and pair.invoke.time > wrote:
-            gone = min(until, pair.done.time)
-    return LossWindow(since, gone, node)
+        present = presence(pair)
+        if present:
+            since, node, gone_by = pair.invoke.time, pair.done.node, until
+        elif present is False and gone_by == until and pair.invoke.time > written_at:
+            gone_by = min(until, pair.done.time)
+    return LossWindow(since, gone_by, node)
 
 
-def of_value(value: Any, first: Pair, *, removed: bool = False) -> Presence:
-    """Return the test for a value that `first` has written, read or `removed`. `value` None: the
-    last value that it wrote or read."""
-    done = [*accesses(first.invoke.f, in_group(*first.value))] if _is_keyed(first) else []
-    if value is None and done:
-        value = done[-1].value
+def value_presence(value: Any, first: Pair, *, removed: bool = False) -> Presence:
+    """Return the presence test for a value that `first` wrote, read or, if `removed`, removed.
+
+    If `value` is None, the test is for the last value that `first` wrote or read.
+    """
+    accessed = [*accesses(first.invoke.f, in_group(*first.value))] if _is_keyed(first) else []
+    if value is None and accessed:
+        value = accessed[-1].value
     parts = {
         each.part
-        for each in done
+        for each in accessed
         if each.value == value or (each.collection and each.read and value in each.value)
     }
 
@@ -175,30 +204,33 @@ def of_value(value: Any, first: Pair, *, removed: bool = False) -> Presence:
     return presence
 
 
-def of_element(value: Any, first: Pair) -> Presence:
-    """Return the test for an element that `first` pushed and nobody popped. It has left its queue
-    when a pop finds nothing, or an element that was pushed later."""
+def element_presence(value: Any, first: Pair) -> Presence:
+    """Return the presence test for an element that `first` pushed and no client popped.
+
+    The element is gone once a pop finds the queue empty, or returns an element that was pushed
+    later.
+    """
     pushed = first.invoke.index if first.done is None else first.done.index
     later = set()
 
     def presence(pair: Pair) -> bool | None:
-        its = pair.value[1]
+        result = pair.value[1]
         if pair.invoke.f == "push" and pair.invoke.index > pushed:
             later.add(pair.invoke.value[1])
         if pair.invoke.f == "read":
-            return value in its
-        return False if pair.invoke.f == "pop" and (its is None or its in later) else None
+            return value in result
+        return False if pair.invoke.f == "pop" and (result is None or result in later) else None
 
     return presence
 
 
-def of_sum(least: int | None) -> Presence:
-    """Return the test whether a counter still has at least a sum."""
+def sum_presence(minimum: int | None) -> Presence:
+    """Return a presence test that is true while a counter is at least `minimum`."""
 
     def presence(pair: Pair) -> bool | None:
         value = pair.value[1]
         value = value[1] if isinstance(value, list) and len(value) == 2 else value
-        return value >= least if isinstance(value, int) and least is not None else None
+        return value >= minimum if isinstance(value, int) and minimum is not None else None
 
     return presence
 

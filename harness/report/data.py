@@ -22,9 +22,9 @@ from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.extent import extent
+from harness.judging.extent import summarize_impact
 from harness.judging.headline import with_headlines
-from harness.judging.moment import moment
+from harness.judging.moment import violation_interval
 from harness.registry import compat
 from harness.report import happened
 from harness.report.advice import Advice, advice
@@ -106,14 +106,14 @@ def document(
     terms = lost_writes(results)
     nodes = _nodes(record, recorded)
     lanes = axis(recorded, nodes, results)
-    when = moment(results, recorded)
-    told = explained(results, recorded, None if when is None else when.gone)
+    when = violation_interval(results, recorded)
+    told = explained(results, recorded, None if when is None else when.loss)
     shown = Document(
         record=record,
         verdict=WORDS[results.valid],
         headline=results.headline or results.why,
         timeline=timeline(recorded, when),
-        extent=extent(results),
+        extent=summarize_impact(results),
         why=results.why,
         expect=results.expect,
         warnings=_warnings(record, results),

@@ -13,7 +13,7 @@ import msgspec
 from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
-from harness.judging.moment import Moment
+from harness.judging.moment import ViolationInterval
 from harness.report.periods import down, without
 
 LINES_MAX: Final = 4  # kinds of fault that have a line of their own
@@ -48,7 +48,7 @@ class Timeline(msgspec.Struct, kw_only=True):
     told: list[tuple[float, str]]
 
 
-def timeline(recorded: Recorded, moment: Moment | None) -> Timeline:
+def timeline(recorded: Recorded, moment: ViolationInterval | None) -> Timeline:
     """Return the time line of a run. `moment`: of its worst violation."""
     end = max(1, recorded.ended_at)
     lines = [*_primaries(recorded, end), *_faults(recorded, end)]
@@ -56,8 +56,10 @@ def timeline(recorded: Recorded, moment: Moment | None) -> Timeline:
     if moment is not None:
         begin, end_s = (f"{time / 1e9:.3f} s" for time in (moment.begin, moment.end))
         when = f"at {begin}" if begin == end_s else f"from {begin} to {end_s}"
-        piece = _piece(moment.begin, moment.end, end, "; ".join(text for _, text in moment.told))
-        told = [(at / 1e9, text) for at, text in moment.told]
+        piece = _piece(
+            moment.begin, moment.end, end, "; ".join(text for _, text in moment.annotations)
+        )
+        told = [(at / 1e9, text) for at, text in moment.annotations]
         lines.append(Line(name="violation", kind="violation", pieces=[piece]))
     return Timeline(seconds=end / 1e9, when=when, lines=lines, told=told)
 

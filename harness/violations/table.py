@@ -9,13 +9,12 @@ from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
 Rank = Literal["crash", "lost", "wrong", "order", "time"]
-RANKS: Final[Sequence[Rank]] = get_args(
-    Rank
-)  # the most severe first; a crash often causes the others
+# The most severe first. A crash leads because it often causes the other violations.
+RANKS: Final[Sequence[Rank]] = get_args(Rank)
 
 
 class ViolationType(str):
-    """An entry of the table; table.toml documents the attributes.
+    """A type of violation: an entry of table.toml, which documents the attributes.
 
     The string value is the released text `kind`, because programs use constants such as
     `claims.set.LOST` as keys of `evidence["violations"]`. Several types can share that text, so
@@ -48,18 +47,18 @@ class ViolationType(str):
         heading: str = "",
         summary: str = "",
     ) -> Self:
-        made = super().__new__(cls, kind or id)
-        made.id, made.rank, made.missing, made.noun = id, rank, missing or rank == "lost", noun
-        made.one, made.many = one, many or kind or id
-        made.sentence, made.heading, made.summary = sentence, heading, summary
-        return made
+        self = super().__new__(cls, kind or id)
+        self.id, self.rank, self.missing, self.noun = id, rank, missing or rank == "lost", noun
+        self.one, self.many = one, many or kind or id
+        self.sentence, self.heading, self.summary = sentence, heading, summary
+        return self
 
     @property
     def kind(self) -> str:
         return str(self)
 
     def counted(self, count: int) -> str:
-        """Return a number of violations in words: `2 acknowledged writes are lost`."""
+        """Format a number of violations: `2 acknowledged writes are lost`."""
         return f"{count:,} {(self.one if count == 1 else '') or self.many}"
 
 
@@ -83,7 +82,7 @@ def type_of(kind: str, id: str = "") -> ViolationType:
 
 
 def counted(count: int, kind: str) -> str:
-    """Return a number of violations in words, given their released text."""
+    """Format a number of violations, given the released text of their kind."""
     return type_of(kind).counted(count)
 
 

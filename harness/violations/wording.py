@@ -1,4 +1,4 @@
-"""Renders the templates of table.toml, and has the phrases about operations that they use."""
+"""Renders the message templates of table.toml, and formats operations and values for them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def render(template: str, fields: Mapping[str, Any]) -> str:
 
 
 def seconds(nanos: int) -> str:
-    """Return a time of the history in words: `1.204 s`."""
+    """Format a history timestamp: `1.204 s`."""
     return f"{nanos / 1e9:.3f} s"
 
 
@@ -33,7 +33,7 @@ def process_of(pair: Pair) -> str:
 
 
 def ended(pair: Pair) -> str:
-    """Return when an operation completed, in words."""
+    """Format the completion time of an operation, or return `never`."""
     return "never" if pair.done is None else seconds(pair.done.time)
 
 
@@ -53,7 +53,7 @@ def at_node(pair: Pair) -> str:
 
 
 def brief(value: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
-    """Return a value as a text that is short enough for a headline."""
+    """Format a value briefly enough for a headline."""
     if value is None or value in ([], (), ""):
         return "nothing"
     if isinstance(value, list | tuple):
@@ -77,6 +77,7 @@ def subject(noun: str, keys: Sequence[Any]) -> str:
     return f"{noun}{'s' if names[1:] else ''} {listed(names)}"
 
 
+# Extra attributes that templates can read on an operation, as in `{{ first.node }}`.
 _PHRASES: Final[Mapping[str, Callable[[Pair], Any]]] = {
     "process": process_of,
     "node": lambda pair: brief(node_of(pair) or "the server"),

@@ -23,8 +23,8 @@ class KeyedWorkload(Workload):
 
     Attributes:
         results: The format of the results that a client must return.
-        blind: See `TellsDependencies`.
-        protected: See `TellsDependencies`.
+        blind: See `ReportsDependencies`.
+        protected: See `ReportsDependencies`.
     """
 
     results: Results = {}

@@ -12,7 +12,7 @@ from types import FrameType
 import pytest
 
 from harness.checkers import budget
-from harness.checkers.budget import Spent, limited
+from harness.checkers.budget import BudgetExceeded, limited
 from harness.checkers.isolation.checker import Judge
 from harness.checkers.isolation.observed import observe
 from harness.history import History, Op
@@ -39,7 +39,7 @@ def use_up(seconds: float) -> None:
 def test_an_interruption_that_a_finalizer_swallows_comes_again_and_is_not_told() -> None:
     """pytest fails the test if it is told."""
     for hundredths in range(4, 7):
-        with pytest.raises(Spent, match="time"):
+        with pytest.raises(BudgetExceeded, match="time"):
             use_up(hundredths / 100)
 
 
@@ -60,7 +60,7 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
     sys.setprofile(look)
     try:
         work()
-    except Spent:
+    except BudgetExceeded:
         pass
     finally:
         sys.setprofile(before)
@@ -70,8 +70,8 @@ def looked_at(step: int, work: Callable[[], object]) -> bool:
 @pytest.fixture
 def by_hand(monkeypatch: pytest.MonkeyPatch) -> None:
     """The timer itself does not fire."""
-    monkeypatch.setattr(budget, "LOOKS_S", 1_000.0)
-    monkeypatch.setattr(budget, "AGAIN_S", 1_000.0)
+    monkeypatch.setattr(budget, "POLL_INTERVAL_S", 1_000.0)
+    monkeypatch.setattr(budget, "REPEAT_INTERRUPT_S", 1_000.0)
 
 
 @pytest.mark.usefixtures("by_hand")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.findings import Surroundings, counted
+from harness.checkers.findings import TableBuilder, counted
 from harness.history import History, Op
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded
@@ -40,5 +40,5 @@ def test_only_a_node_that_was_replaced_is_told_beside_the_primary() -> None:
     for op in operations(RolesSeen(changes=roles), None, len(made), 9 * second):
         made.append(op)
     recorded = Recorded(made)
-    told = Surroundings(recorded).rows([(pair, "read") for pair in recorded.pairs])
+    told = TableBuilder(recorded).rows([(pair, "read") for pair in recorded.pairs])
     assert [row.outcome for row in told] == ["succeeded", "succeeded; the primary was n2"]

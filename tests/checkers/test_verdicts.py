@@ -141,7 +141,7 @@ def answered(*errors: str | None) -> list[tuple]:
 def test_an_unknown_run_names_its_most_frequent_error() -> None:
     """Those of different ports are one."""
     errors = ["connect: port 1", "timeout", "timeout", "connect: port 25", "connect: port 3", None]
-    for given in ({"minimum": {"read": 2}}, {"least_ok": 2}):
+    for given in ({"minimum": {"read": 2}}, {"min_ok": 2}):
         why = coverage(*answered(*errors), **given).why
         assert why.startswith("only 1 ")
         assert why.endswith(": 3 of 6 attempts ended with: connect: port 1")
@@ -179,10 +179,12 @@ def test_one_effective_fault_of_a_kind_is_enough() -> None:
 def test_a_kind_that_was_drawn_and_always_skipped_does_not_matter() -> None:
     skipped = fault("kill", False, 1, skipped="no node is running")
     pause, kinds = fault("pause", True, 2), ["kill", "pause"]
-    assert coverage(*skipped, *pause, faults=kinds, drawn=True).valid is True
+    assert coverage(*skipped, *pause, faults=kinds, random_faults=True).valid is True
     assert coverage(*skipped, *pause, faults=kinds).valid == UNKNOWN
-    assert coverage(*skipped, faults=["kill"], drawn=True).valid == UNKNOWN
-    assert coverage(*fault("kill", False), *pause, faults=kinds, drawn=True).valid == UNKNOWN
+    assert coverage(*skipped, faults=["kill"], random_faults=True).valid == UNKNOWN
+    assert (
+        coverage(*fault("kill", False), *pause, faults=kinds, random_faults=True).valid == UNKNOWN
+    )
 
 
 def test_a_fault_that_could_not_be_injected_is_counted_as_failed() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from harness import pipeline
 from harness.history.record import Results
-from harness.judging.headline import LONGEST
+from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.report.scope import lines
 from harness.results import Run
 from harness.running.plan import Plan, PlannedFault
@@ -32,7 +32,7 @@ def test_the_headline_has_the_failover_and_the_size_of_the_loss(lossy: Results) 
     counts = lossy.claims["set"].evidence
     size = f"lost {counts['lost']} of {counts['acknowledged']} acknowledged writes"
     assert lossy.headline.endswith(f". The run had 1 failover and {size}")
-    assert len(lossy.headline) < LONGEST
+    assert len(lossy.headline) < MAX_HEADLINE_CHARS
 
 
 def test_each_check_cites_the_counterexample_of_its_headline(lossy: Results) -> None:

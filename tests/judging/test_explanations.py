@@ -7,7 +7,7 @@ import json
 import pytest
 
 from harness.checkers.datatypes.counter import CounterAccounting
-from harness.checkers.durability.wait import KeptByReplicas
+from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Isolation
 from harness.checkers.linearizability.actions import action_text
@@ -80,7 +80,7 @@ def test_a_replicated_write_is_lost_only_if_no_later_read_returns_it(last, lost)
     reads = [("read", "ok", [0, None], [0, value]) for value in (None, last)]
     recorded = one_by_one(("write", "ok", [0, 7], [0, 7]), *reads)
     recorded.history[1].everywhere = True
-    results = judged(recorded, {"waited": KeptByReplicas([]).check(recorded)})
+    results = judged(recorded, {"waited": WaitDurability([]).check(recorded)})
     assert ("lost" in results.headline + results.claims["waited"].why) is lost
     assert results.violations[0].kind == "writes are lost that every replica had, as WAIT said"
 

@@ -17,8 +17,8 @@ from harness.checkers.witness import witnesses
 from harness.history.events import Compared, Difference, FaultBegan, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.judging.extent import UNCOUNTED, extent
-from harness.judging.moment import loss_window, moment, of_value
+from harness.judging.extent import UNCOUNTED, summarize_impact
+from harness.judging.moment import loss_window, value_presence, violation_interval
 from harness.models.register import CasRegister
 from harness.redis.checkers import (
     aborts,
@@ -129,10 +129,10 @@ def test_nobody_is_said_to_have_missed_a_value_where_two_answers_contradict() ->
     results = judged(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
     assert "after n2 was promoted" in (results.headline or "")
     assert "that a client compared and set 1 to " in (results.headline or "")
-    when = moment(results, recorded)
+    when = violation_interval(results, recorded)
     assert when is not None
     assert (when.begin, when.end) == (31 * MS, 50 * MS)
-    assert not any("another client" in text for _, text in when.told)
+    assert not any("another client" in text for _, text in when.annotations)
 
 
 def test_a_later_removal_that_found_nothing_does_not_hide_a_loss() -> None:
@@ -148,7 +148,7 @@ def test_a_later_removal_that_found_nothing_does_not_hide_a_loss() -> None:
 def test_a_register_was_lost_when_a_client_first_read_nothing() -> None:
     rows = [row("write", 1, 1, 2), row("read", None, 30, 31, "n2"), row("read", None, 90, 91, "n2")]
     first, _, last = (recorded := history(rows)).pairs
-    assert loss_window(of_value(1, first), first, last, recorded).until == 31 * MS
+    assert loss_window(value_presence(1, first), first, last, recorded).until == 31 * MS
 
 
 def test_a_promotion_is_drawn_between_operations_that_overlap() -> None:
@@ -193,14 +193,14 @@ def test_an_outage_has_its_time_and_its_fault() -> None:
     assert (
         results.headline == f"The database was unavailable for too long after n1 was killed: {why}"
     )
-    when = moment(results, recorded)
+    when = violation_interval(results, recorded)
     assert when is not None
     assert (when.begin, when.end) == (20 * MS, 1020 * MS)
 
 
 def much(**claims: dict[str, Any]) -> list[str]:
     made = {name: Verdict(valid=False, why="", evidence=its) for name, its in claims.items()}
-    return extent(Results(valid=False, why="", expect="valid", claims=made))
+    return summarize_impact(Results(valid=False, why="", expect="valid", claims=made))
 
 
 def test_how_much_begins_with_what_is_lost() -> None:

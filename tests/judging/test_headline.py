@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from harness.checkers.durability.wait import KeptByReplicas
+from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, Primaries, operations
 from harness.history.record import Acted, Looked, Results, Scope
 from harness.history.recorded import Recorded
-from harness.judging.extent import extent
-from harness.judging.headline import LONGEST, with_headlines
+from harness.judging.extent import summarize_impact
+from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
 from tests.support.claims import MS, Row, one_by_one, overlapping
@@ -83,7 +83,7 @@ def test_the_write_that_every_replica_had_is_named() -> None:
     rows = [("write", "ok", [0, value], [0, value]) for value in (200, 309)]
     recorded = one_by_one(*rows, ("read", "ok", [0, None], [0, 200]))
     recorded.history[3].everywhere = True
-    headline = judged(recorded, {"waited": KeptByReplicas(["kill"]).check(recorded)}).headline
+    headline = judged(recorded, {"waited": WaitDurability(["kill"]).check(recorded)}).headline
     assert headline is not None
     assert (
         "WAIT confirmed the write of 309 on every replica, but a later read at n1 returned 200"
@@ -101,7 +101,7 @@ def test_names_and_values_of_any_length_fit() -> None:
                           ("read", "ok", [long, None], [long, long * 2]))  # fmt: skip
     headline = judged(recorded).headline
     assert headline is not None
-    assert len(headline) < LONGEST
+    assert len(headline) < MAX_HEADLINE_CHARS
 
 
 def test_a_claim_without_operations_is_told_by_its_reason() -> None:
@@ -143,7 +143,7 @@ def test_how_much_is_told_once() -> None:
     loss = Verdict(valid=False, judged=False, why="2 of 9 acknowledged writes are lost")
     kept = Verdict(valid=False, why="", evidence={"lost": 2, "acknowledged": 9})
     results = Results(valid=False, why="", expect="valid", claims={"set": kept, "loss": loss})
-    assert extent(results) == [loss.why]
+    assert summarize_impact(results) == [loss.why]
 
 
 def test_a_value_that_was_written_again_is_not_older() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from harness.history import History, Op
 from harness.history.recorded import Recorded
-from harness.judging.moment import loss_window, of_element
+from harness.judging.moment import element_presence, loss_window
 
 MS = 1_000_000
 
@@ -36,4 +36,4 @@ def test_an_answer_tells_whether_an_element_was_still_in_its_queue(
         (0, "push", 0), (10, "push", 1), (20, "push", 2), (30, *answer), (90, "read", [])
     )
     first, last = its.pairs[1], its.pairs[-1]
-    assert loss_window(of_element(1, first), first, last, its).until == gone * MS
+    assert loss_window(element_presence(1, first), first, last, its).until == gone * MS

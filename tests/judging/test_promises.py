@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.checkers.guarantees import applicable
+from harness.checkers.guarantees import applicable_record
 from harness.history.events import FaultBegan, NodeRole, ProcessEnded, RolesSeen, What
 from harness.history.record import Asked, Plan, PlannedFault, Promise
 from harness.nemesis import catalogue
@@ -124,15 +124,15 @@ def test_missing_persistence_explains_a_users_fault_only_if_a_server_ended(
     made = replace(
         record(fault_commands=COMMANDS), volatile="no AOF", asked=Asked(harms={"mine": ["memory"]})
     )
-    assert (applicable(made, noted(OF_A_SET, event)).volatile is not None) is explains
+    assert (applicable_record(made, noted(OF_A_SET, event)).volatile is not None) is explains
     with_kill = replace(made, asked=Asked(harms={"mine": ["memory"], "kill": ["memory"]}))
-    assert applicable(with_kill, noted(OF_A_SET, event)).volatile == "no AOF"
+    assert applicable_record(with_kill, noted(OF_A_SET, event)).volatile == "no AOF"
 
 
 def test_the_guarantee_for_a_skipped_fault_is_not_quoted() -> None:
     made = replace(record(), asked=Asked(under={"kill": Promise("a"), "slow": Promise("b")}))
     run = noted(OF_A_SET, FaultBegan(fault="kill", skipped="no primary"), FaultBegan(fault="slow"))
-    assert list(applicable(made, run).asked.under) == ["slow"]
+    assert list(applicable_record(made, run).asked.under) == ["slow"]
 
 
 @pytest.mark.real

@@ -12,7 +12,7 @@ from harness.history.columns import DIFFERED
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.judging.headline import LONGEST, with_headlines
+from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.running.resolving import make_workload, promises_of
 from tests.checkers.recorded.lies import KINDS, OF_WORKLOADS, told
 from tests.checkers.recorded.test_recorded_lies import UNJUDGED, WORKLOADS, recorded_run
@@ -95,7 +95,7 @@ def false_in(recorded: Recorded, claims) -> list:
     found = []
     for violation in {each.claim: each for each in reversed(results.violations)}.values():
         headline = results.claims[violation.claim].headline
-        assert len(headline) < LONGEST
+        assert len(headline) < MAX_HEADLINE_CHARS
         assert violation.operations, violation.sentence
         found += [(what, headline) for what in false_statements(headline, violation, recorded)]
     return found

@@ -11,7 +11,7 @@ import pytest
 from harness import pipeline
 from harness.errors import UsageError
 from harness.history.sentences import did, measured
-from harness.judging.causes import cause
+from harness.judging.causes import likely_cause
 from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -48,7 +48,10 @@ def test_a_primary_is_cut_off_as_it_hands_over(tmp_path: Path, way: str, after_m
     assert began.time >= (500 + after_ms) * MS
     told = did("ambush", began.what.did)
     assert str(told).endswith(f" {struck['node']} were blocked, just as {HANDS_OVER}")
-    assert cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause == f"while {told.what}"
+    assert (
+        likely_cause(judged.recorded, 1100 * MS, 1150 * MS, None, None).clause
+        == f"while {told.what}"
+    )
     assert judged.results.valid is not False, judged.results.why
 
 
@@ -64,7 +67,7 @@ def test_one_that_meets_nothing_proves_nothing(tmp_path: Path) -> None:
     assert not ended.effective
     assert measured(ended.effect) == "no node reached the failpoint"
     assert judged.results.valid == "unknown"
-    assert "ambush" not in cause(judged.recorded, 0, 1150 * MS, None, None).clause
+    assert "ambush" not in likely_cause(judged.recorded, 0, 1150 * MS, None, None).clause
 
 
 def test_it_is_refused_where_no_point_is_heard(tmp_path: Path) -> None:

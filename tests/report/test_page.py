@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
-from harness.checkers.durability.loss_groups import Alike, Term
+from harness.checkers.durability.loss_groups import KeyGroup, Term
 from harness.checkers.linearizability.checker import check
 from harness.checkers.replication.sessions import Place
 from harness.checkers.verdict import Verdict
@@ -112,8 +112,8 @@ def test_after_an_outage_comes_a_command_that_fails_over_sooner(target: str, tmp
 def test_what_an_application_has_lost_comes_first() -> None:
     keys, first = ["order:1", "order:2"], "SET <a>"
     kinds = [
-        Alike(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
-        Alike(name="stock", count=1, keys=["stock"], writes=3, first="DECR stock"),
+        KeyGroup(name="order:*", count=3, keys=keys, writes=4, first=first, effect="missing"),
+        KeyGroup(name="stock", count=1, keys=["stock"], writes=3, first="DECR stock"),
     ]
     term = Term(node="n1", from_s=0.5, until_s=1.5, writes=7, next=("n2", 1.25),
                 faults=[("partition", 0, 0.25)], alike=kinds)  # fmt: skip

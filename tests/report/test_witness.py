@@ -15,7 +15,7 @@ from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import WebDriverWait
 
-from harness.checkers.findings import TOLD_MAX, Findings
+from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
@@ -104,7 +104,7 @@ def test_a_valid_history_has_the_order_that_explains_it(page: Any) -> None:
 
 def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) -> None:
     """Those that are not explained, too; each leads to its operation."""
-    count = TOLD_MAX + 5
+    count = MAX_DETAILED_FINDINGS + 5
     made = History(op for i in range(count) for op in (
         Op(2 * i, 2 * i * 10**6, "invoke", 0, "add", ["k", i]),
         Op(2 * i + 1, (2 * i + 1) * 10**6, "ok", 0, "add", ["k", i], node="n1")))  # fmt: skip
@@ -121,7 +121,7 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
     browser.find_element(By.CSS_SELECTOR, ".alike > summary").click()
     WebDriverWait(browser, 10).until(lambda _: browser.find_elements(By.CSS_SELECTOR, ".others li"))
     listed = browser.find_elements(By.CSS_SELECTOR, ".others li")
-    told = [f"{i / 500:.3f} s client 0 at n1: add {i}" for i in range(TOLD_MAX, count)]
+    told = [f"{i / 500:.3f} s client 0 at n1: add {i}" for i in range(MAX_DETAILED_FINDINGS, count)]
     assert [each.text for each in listed] == told
     browser.execute_script(
         "window.jumps = []; window.addEventListener('jump', (e) => jumps.push(e.detail.index))"
@@ -130,7 +130,7 @@ def test_all_violations_of_a_kind_are_listed(browser: Chrome, tmp_path: Path) ->
     browser.back()  # to where one was
     browser.execute_script("document.querySelector('.across').scrollIntoView({block: 'center'})")
     browser.find_element(By.CSS_SELECTOR, ".across a[data-op]").click()
-    assert browser.execute_script("return window.jumps") == [2 * TOLD_MAX + 2, 0]
+    assert browser.execute_script("return window.jumps") == [2 * MAX_DETAILED_FINDINGS + 2, 0]
 
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=["Cs"]), min_size=1, max_size=60)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from harness.judging.headline import LONGEST
+from harness.judging.headline import MAX_HEADLINE_CHARS
 
 VERBS = [
     "is",
@@ -60,7 +60,7 @@ def faults_of(headline: str) -> list[str]:
     """Return what is wrong with the headline of a violation; nothing if it is fine."""
     words = re.findall(r"\w+", headline)
     checks = {
-        f"it has {len(headline)} characters": len(headline) >= LONGEST,
+        f"it has {len(headline)} characters": len(headline) >= MAX_HEADLINE_CHARS,
         "it does not begin with a capital letter": not headline[:1].isupper(),
         "it has no verb": not {*words} & {*VERBS},
         "it shows Python or JSON": REPR.search(HASH_TAG.sub("", headline)) is not None,

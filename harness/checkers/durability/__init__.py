@@ -1,1 +1,1 @@
-"""Checkers that look for lost writes."""
+"""Checkers that detect and measure lost writes."""

@@ -22,12 +22,12 @@ from harness.history.sentences import counted
 
 
 @runtime_checkable
-class TellsDependencies(Traced, Protocol):
-    """A workload that knows which writes its replies depend on.
+class ReportsDependencies(Traced, Protocol):
+    """A workload that reports which writes its replies depend on.
 
     Attributes:
-        reads: The kinds of operation that cannot write.
-        blind: The kinds whose replies depend on writes that they do not show, as a sum does.
+        reads: The read-only kinds of operation.
+        blind: The kinds whose replies depend on writes without identifying them, such as a sum.
         protected: The checks that ignore replies which depend on unconfirmed writes.
     """
 
@@ -44,8 +44,10 @@ class TellsDependencies(Traced, Protocol):
 
 @runtime_checkable
 class Appending(Protocol):
-    """A workload with append-only lists. `shown` has the effects whose action is `append_action` in
-    the order in which they were executed."""
+    """A workload with append-only lists.
+
+    `shown` returns the effects whose action is `append_action` in execution order.
+    """
 
     append_action: str
 
@@ -60,8 +62,7 @@ class Separable(Protocol):
 
 
 class AcknowledgedOnly:
-    """Runs a checker on a history without its exposed replies, which depend on a write that was not
-    yet confirmed.
+    """Runs a checker without the exposed replies: those that depend on an unconfirmed write.
 
     A write is confirmed when it is acknowledged, when a final read shows it, or when an
     acknowledged write has observed it, because the replicas of that write also have all earlier
@@ -70,7 +71,7 @@ class AcknowledgedOnly:
     """
 
     def __init__(
-        self, checker: Checker, workload: TellsDependencies, *, alone: bool = True
+        self, checker: Checker, workload: ReportsDependencies, *, alone: bool = True
     ) -> None:
         """`alone`: no other check covers the same property, so an unknown verdict counts."""
         self._checker = checker
@@ -88,15 +89,15 @@ class AcknowledgedOnly:
             if final is not None and p.invoke.index >= final:
                 continue
             if p.done.f in self._workload.blind:
-                if confirmed.all_by(p.done):
+                if confirmed.all_confirmed_by(p.done):
                     continue
                 missing: set[Effect] = set()
             elif not (missing := confirmed.missing(p.done)):
                 continue
             exposed += 1
-            changed |= self._rest(p.invoke, p.done, missing)
-        kept = (changed.get(op.index, op) for op in recorded.history)
-        history = History(op for op in kept if op is not None)
+            changed |= self._replacements(p.invoke, p.done, missing)
+        remaining = (changed.get(op.index, op) for op in recorded.history)
+        history = History(op for op in remaining if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
         why = (
             f"ignoring {counted(exposed, 'reply', 'replies')} that may depend on writes which the "
@@ -109,9 +110,11 @@ class AcknowledgedOnly:
             judged=verdict.judged and (self._alone or verdict.valid != UNKNOWN),
         )
 
-    def _rest(self, invoke: Op, done: Op, missing: Set[Effect]) -> dict[int, Op | None]:
-        """Return what remains of an exposed operation, by index. `missing`: the writes that it
-        shows and that were not confirmed by then."""
+    def _replacements(self, invoke: Op, done: Op, missing: Set[Effect]) -> dict[int, Op | None]:
+        """Return replacements for the history entries of an exposed operation; None deletes one.
+
+        `missing` holds the unconfirmed writes that the reply observed.
+        """
         if missing and isinstance(self._workload, Separable):
             return {done.index: self._workload.without(done, missing)}
         if self._workload.wrote(done) is None:
@@ -122,13 +125,13 @@ class AcknowledgedOnly:
 class _Confirmations:
     """The index in the history at which each write was confirmed."""
 
-    def __init__(self, recorded: Recorded, workload: TellsDependencies) -> None:
+    def __init__(self, recorded: Recorded, workload: ReportsDependencies) -> None:
         self._workload = workload
         traced = Ledger.by_effects(recorded.primary_pairs, workload)
         possible = (write for write in traced.writes if write.pair.type != "fail")
-        self._together = {effect: write.effects for write in possible for effect in write.effects}
-        self._before: dict[Effect, Effect] = {}  # the preceding element of a list
-        self._when: dict[Effect, int] = {}
+        self._same_write = {effect: write.effects for write in possible for effect in write.effects}
+        self._predecessor: dict[Effect, Effect] = {}  # the preceding element of a list
+        self._confirmed_at: dict[Effect, int] = {}
         acks = [(w.op.index, effect) for w in traced.acknowledged for effect in w.effects]
         for index, effect in sorted([*acks, *self._observations(recorded)]):
             self._confirm(effect, index)
@@ -138,11 +141,16 @@ class _Confirmations:
                 by_key.setdefault(key, []).append(write)
         # By key, for each write: its invocation, and when it and all earlier ones were confirmed.
         self._invoked = {key: [w.pair.invoke.index for w in ws] for key, ws in by_key.items()}
-        self._all = {key: list(accumulate(map(self._of, ws), max)) for key, ws in by_key.items()}
+        self._all_confirmed_at = {
+            key: list(accumulate(map(self._confirmation_index, ws), max))
+            for key, ws in by_key.items()
+        }
 
     def _observations(self, recorded: Recorded) -> Iterator[tuple[int, Effect]]:
-        """Yield the effects that acknowledged writes and final reads observed, each with the index
-        of the reply. Record the order of the list elements in all replies."""
+        """Yield (reply index, effect) for what acknowledged writes and final reads observed.
+
+        As a side effect, record the order of the list elements in all replies.
+        """
         workload, final = self._workload, recorded.final_index
         append = workload.append_action if isinstance(workload, Appending) else None
         for p in recorded.primary_pairs:
@@ -155,41 +163,40 @@ class _Confirmations:
             for effect in shown:
                 if effect[0] == append:
                     if effect[1] in last:
-                        self._before.setdefault(effect, last[effect[1]])
+                        self._predecessor.setdefault(effect, last[effect[1]])
                     last[effect[1]] = effect
 
     def _confirm(self, effect: Effect, index: int) -> None:
-        """Note that a write was confirmed, and with it what happened together and before it."""
+        """Mark an effect as confirmed, with the rest of its write and the elements before it."""
         waiting = [effect]
         while waiting:
             each = waiting.pop()
-            if each in self._when:  # earlier, because indices arrive in order
+            if each in self._confirmed_at:  # earlier, because indices arrive in order
                 continue
-            self._when[each] = index
-            waiting += self._together.get(each, [])
-            if each in self._before:
-                waiting.append(self._before[each])
+            self._confirmed_at[each] = index
+            waiting += self._same_write.get(each, [])
+            if each in self._predecessor:
+                waiting.append(self._predecessor[each])
 
-    def _of(self, write: Write) -> int:
+    def _confirmation_index(self, write: Write) -> int:
         if write.pair.type == "ok":
             return write.op.index
         effects = self._workload.effects(write.op)
-        return max((self._when.get(effect, OPEN) for effect in effects), default=OPEN)
+        return max((self._confirmed_at.get(effect, OPEN) for effect in effects), default=OPEN)
 
     def missing(self, done: Op) -> set[Effect]:
-        """Return the writes that a reply shows and that were not confirmed by then."""
+        """Return the writes that a reply observed and that were not confirmed by then."""
         return {
             effect
             for effect in self._workload.shown(done)
-            if effect in self._together and self._when.get(effect, OPEN) > done.index
+            if effect in self._same_write and self._confirmed_at.get(effect, OPEN) > done.index
         }
 
-    def all_by(self, done: Op) -> bool:
-        """Return whether all writes to an operation's keys that were invoked before its reply
-        were confirmed by then."""
+    def all_confirmed_by(self, done: Op) -> bool:
+        """Return whether all writes to the keys invoked before a reply were confirmed by then."""
         for key in self._workload.keys_of(done):
             count = bisect_left(self._invoked.get(key, ()), done.index)
-            if count and self._all[key][count - 1] > done.index:
+            if count and self._all_confirmed_at[key][count - 1] > done.index:
                 return False
         return True
 

@@ -19,8 +19,8 @@ from harness.history.sentences import counted
 MAX_NAMED = 3  # of commands and connections in the sentence; the evidence has more
 
 
-class OtherPrograms:
-    """Measures what other programs did on the same servers, at addresses that are not recorded."""
+class UnrecordedTraffic:
+    """Reports the traffic of other programs that bypassed the recorder."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         why, evidence = "no other program bypassed the recording proxy", {}
@@ -31,16 +31,18 @@ class OtherPrograms:
             if event.what.readers:
                 why = (
                     "other programs bypassed the recording proxy, but did not write: "
-                    f"{_some(event.what.readers)}"
+                    f"{_truncated_list(event.what.readers)}"
                 )
         return Verdict(valid=True, judged=False, why=why, evidence=evidence)
 
 
-def excused(
-    claims: Mapping[str, Verdict], about_data: Collection[str], recorded: Recorded
+def excuse_interference(
+    claims: Mapping[str, Verdict], data_checks: Collection[str], recorded: Recorded
 ) -> dict[str, Verdict]:
-    """Return the verdicts, with the violations that evictions or unrecorded writes may explain made
-    unknown. `about_data`: the checks that a missing or changed key can appear to violate."""
+    """Return the verdicts, made unknown where evictions or unrecorded writes may explain them.
+
+    `data_checks` are the checks that a missing or changed key can appear to violate.
+    """
     evictions = "; ".join(
         f"{event.what.node} evicted {counted(event.what.keys, 'key')} under maxmemory-policy "
         f"{event.what.policy}"
@@ -51,7 +53,7 @@ def excused(
     excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
     return {
         name: structs.replace(v, valid=UNKNOWN, why=f"{excuse}: {v.why}")
-        if reason and name in about_data and v.valid is False
+        if reason and name in data_checks and v.valid is False
         else v
         for name, v in claims.items()
     }
@@ -60,9 +62,11 @@ def excused(
 def _unrecorded_writes(seen: OthersSeen) -> str:
     """Describe what other programs wrote or may have written; empty if they wrote nothing."""
     for node, counts in seen.written.items():
-        most = sorted(counts, key=lambda name: -counts[name])
-        what = _some([f"{'up to ' * (n in seen.of_scripts)}{counts[n]} {n.upper()}" for n in most])
-        who = f" from {_some(seen.writers)}" if seen.writers else ""
+        commands = sorted(counts, key=lambda name: -counts[name])
+        what = _truncated_list(
+            [f"{'up to ' * (n in seen.of_scripts)}{counts[n]} {n.upper()}" for n in commands]
+        )
+        who = f" from {_truncated_list(seen.writers)}" if seen.writers else ""
         return f"programs that bypassed the recording proxy also wrote to {node}: {what}{who}"
     return (
         "programs that bypassed the recording proxy may have written to the servers, because "
@@ -72,7 +76,7 @@ def _unrecorded_writes(seen: OthersSeen) -> str:
     )
 
 
-def _some(texts: list[str]) -> str:
+def _truncated_list(texts: list[str]) -> str:
     return ", ".join(texts[:MAX_NAMED]) + (
         f" and {len(texts) - MAX_NAMED} more" if texts[MAX_NAMED:] else ""
     )

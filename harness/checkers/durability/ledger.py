@@ -23,11 +23,10 @@ _TIME: Final = attrgetter("time")
 
 
 class Traced(Protocol):
-    """A workload whose writes can be told apart by their effects."""
+    """A workload whose writes can be identified by their unique effects."""
 
     def effects(self, op: Op) -> list[Effect]:
-        """Return the effects that an operation has if it is executed. No other operation has any
-        of them."""
+        """Return the effects that an operation has if it is executed, all unique to it."""
         ...
 
     def shown(self, op: Op) -> list[Effect]:
@@ -60,7 +59,7 @@ class Write(NamedTuple):
 
 
 class Ledger:
-    """Writes of any outcome. `writes` has them in order of invocation."""
+    """A collection of writes of any outcome. `writes` is in order of invocation."""
 
     def __init__(self, writes: Iterable[Write]) -> None:
         self.writes = list(writes)

@@ -18,7 +18,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted
 from harness.violations import TYPES
 
-LATE_NS: Final = 100_000_000  # how late a history may record a new primary
+PRIMARY_DETECTION_DELAY_NS: Final = 100_000_000  # how late a history may record a new primary
 
 
 class Loss(msgspec.Struct, kw_only=True):
@@ -41,22 +41,26 @@ class Loss(msgspec.Struct, kw_only=True):
 
 
 class Accumulating(Traced, Protocol):
-    """A workload that never removes elements: the first effect of an insertion is in every later
-    read of its key."""
+    """A workload that never removes elements.
+
+    The first effect of an insertion appears in every later read of its key.
+    """
 
     def keys_of(self, op: Op, /) -> Sequence[str]: ...
 
 
 class LossInSeconds:
-    """Finds the acknowledged insertions that the final read of their key lacks, and measures the
-    window in which they were acknowledged. `most_s`: the longest window that is allowed."""
+    """Finds acknowledged insertions that the final reads lack, and measures the loss window.
 
-    def __init__(self, workload: Accumulating, most_s: float | None = None) -> None:
+    `max_loss_s` is the longest window allowed. If it is None, the loss is only measured.
+    """
+
+    def __init__(self, workload: Accumulating, max_loss_s: float | None = None) -> None:
         self._workload = workload
-        self._most_s = most_s
+        self._max_loss_s = max_loss_s
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = self._most_s is not None
+        judged = self._max_loss_s is not None
         retained, keys = self._final_reads(recorded)
         if not keys:
             return Verdict(
@@ -88,15 +92,15 @@ class LossInSeconds:
         )
         if worst.successor == worst.node:
             cause = f"{worst.node} lost them when it restarted"
-            if not terms.was_restarted(worst.node):  # as after a fault of the user's
+            if not terms.was_restarted(worst.node):  # as after a user-defined fault
                 cause = f"{worst.node} lost them without a known restart"
             why = (
                 f"{count}, in a window of {span} between the first and the last lost write; {cause}"
             )
         valid: Valid = False
-        if self._most_s is not None:
-            if worst.seconds > self._most_s or not self._most_s:
-                why += f"; --max-loss allows {self._most_s:g} s"
+        if self._max_loss_s is not None:
+            if worst.seconds > self._max_loss_s or not self._max_loss_s:
+                why += f"; --max-loss allows {self._max_loss_s:g} s"
             elif all(loss.successor for loss in losses):
                 valid = True
             else:
@@ -127,8 +131,10 @@ class LossInSeconds:
 
 
 class _Terms:
-    """Attributes lost writes to the terms of primaries. `retained`: the part of the `ledger` that
-    the final reads show."""
+    """Attributes lost writes to the terms of primaries.
+
+    `retained` is the part of `ledger` that the final reads contain.
+    """
 
     def __init__(self, recorded: Recorded, ledger: Ledger, retained: Ledger) -> None:
         self._ledger = ledger
@@ -138,7 +144,7 @@ class _Terms:
             if began.ended is not None and has_tag(began.what.fault, "restarts"):
                 for node in began.what.did.get("nodes") or [began.what.did.get("node")]:
                     self._restarts.setdefault(node, []).append(began.ended)
-        self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: since when, which node
+        self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: (start time, primary)
         for event in recorded.events.of(Primaries):
             for since, shard, node in event.what.changes:
                 if node is not None:
@@ -167,12 +173,12 @@ class _Terms:
         return restarted and not self._terms.get(shard, [])[term + 1 :]
 
     def _term(self, write: Write) -> tuple[str, int]:
-        """Return the shard and the number of the last term that a write's node had by then."""
+        """Return the shard and number of the latest term of the node that acknowledged a write."""
         latest = [
             (since, shard, i)
             for shard, terms in self._terms.items()
             for i, (since, node) in enumerate(terms)
-            if node == write.node and since <= write.time + LATE_NS
+            if node == write.node and since <= write.time + PRIMARY_DETECTION_DELAY_NS
         ]
         return max(latest)[1:] if latest else ("", -1)
 
@@ -185,7 +191,7 @@ class _Terms:
             if write.pair.invoke.time > lost.time:
                 return write
         for since, node in later:
-            for write in self._ledger.acknowledged_by(node, since - LATE_NS):
+            for write in self._ledger.acknowledged_by(node, since - PRIMARY_DETECTION_DELAY_NS):
                 return write
         return None
 

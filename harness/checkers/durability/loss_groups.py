@@ -10,10 +10,10 @@ from typing import Final, Literal
 
 import msgspec
 
-from harness.checkers.durability.promotions import promoted
+from harness.checkers.durability.promotions import promotion_clause
 from harness.history.sentences import counted
 
-# How a key differs that exists with and without the lost writes.
+# The effects of a loss on a key that exists both with and without the lost writes.
 Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
 Effect = Literal["missing", "came-back"] | Change
 
@@ -31,7 +31,7 @@ _VERBS: Final = {  # for one key, and for several
 }
 
 
-class Alike(msgspec.Struct, kw_only=True):
+class KeyGroup(msgspec.Struct, kw_only=True):
     """Keys with similar names on which lost writes had the same effect.
 
     Attributes:
@@ -89,7 +89,7 @@ class Term(msgspec.Struct, kw_only=True):
     writes: int
     next: tuple[str, float] | None
     faults: list[tuple[str, int, float]]
-    alike: list[Alike]
+    alike: list[KeyGroup]
     others: int = 0
 
     @property
@@ -106,19 +106,21 @@ class Term(msgspec.Struct, kw_only=True):
     @property
     def then(self) -> str:
         """A clause that names the next primary; empty if none is known."""
-        return "" if self.next is None else promoted(self.node, *self.next)
+        return "" if self.next is None else promotion_clause(self.node, *self.next)
 
     def __str__(self) -> str:
         faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
         during = f", {self.during} {faults}" if faults else ""
-        effects = described(self.alike, MAX_GROUPS_IN_LINE, self.others)
+        effects = describe_groups(self.alike, MAX_GROUPS_IN_LINE, self.others)
         writes = counted(self.writes, "write")
         return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
 
 
-def described(groups: Sequence[Alike], most: int, others: int = 0) -> str:
-    """Return `4 session:* keys reverted, 2 deleted cart:* keys came back, and 7 other keys lost
-    writes`. `most`: groups to name; `others`: keys in groups that are not passed."""
-    others += sum(group.count for group in groups[most:])
+def describe_groups(groups: Sequence[KeyGroup], max_groups: int, others: int = 0) -> str:
+    """Summarize groups: `4 session:* keys reverted, and 7 other keys lost writes`.
+
+    At most `max_groups` groups are named. `others` counts keys that are in none of `groups`.
+    """
+    others += sum(group.count for group in groups[max_groups:])
     rest = [f"and {counted(others, 'other key')} lost writes"] if others else []
-    return ", ".join([*map(str, groups[:most]), *rest])
+    return ", ".join([*map(str, groups[:max_groups]), *rest])

@@ -20,29 +20,29 @@ LOST = TYPES["replicated-write-lost"]
 STALE = TYPES["replicated-write-stale-read"]
 
 
-class KeptByReplicas:
-    """Checks that a `write`, or an `append` to a list, survives a failover if its completion is
-    marked `everywhere`.
+class WaitDurability:
+    """Checks that a `write` or `append` survives failovers if all replicas confirmed it.
 
-    That holds even with asynchronous replication, and at every node. A later read violates it by
-    returning nothing, a value that the write had replaced, or a list without the element.
+    The completion of such a write is marked `everywhere`. The guarantee holds even with
+    asynchronous replication, and at every node. A later read violates it by returning nothing, a
+    value that the write had replaced, or a list without the element.
 
     Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
     process in between. The same goes for a slot migration, because the replicas of the receiving
     shard get a key later than its primary.
     """
 
-    def __init__(self, ending: Container[str], moving: Container[str] = ()) -> None:
-        """`ending`: the kinds of fault that stop processes; `moving`: that migrate slots."""
-        self._ending = ending
-        self._moving = moving
+    def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
+        """`stopping` and `migrating` are the fault kinds that stop processes or migrate slots."""
+        self._stopping = stopping
+        self._migrating = migrating
 
-    def _breaks(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
+    def _exempt_spans(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
         for began, healed in recorded.events.faults():
-            if began.happened and began.what.fault in self._moving:
+            if began.happened and began.what.fault in self._migrating:
                 goes_on = healed is not None and healed.what.effect.get("goes_on")
                 yield began.index, OPEN if healed is None or goes_on else healed.index
-            elif began.happened and began.what.fault in self._ending:
+            elif began.happened and began.what.fault in self._stopping:
                 yield began.index, began.index
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -50,14 +50,14 @@ class KeptByReplicas:
         for p in recorded.pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
         findings = Findings(recorded)
-        breaks = _Breaks(self._breaks(recorded))
+        exempt = _ExemptSpans(self._exempt_spans(recorded))
         writes = reads = 0
         for pairs in by_key.values():
             ledger = Ledger.by_kind(pairs, reads={"read"})
             if replicated := sum(write.op.everywhere for write in ledger.acknowledged):
                 writes += replicated
                 ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
-                reads += _check_key(ledger, ok_reads, breaks, findings)
+                reads += _check_key(ledger, ok_reads, exempt, findings)
         evidence = {"writes": writes, "reads": reads}
         if findings:
             return findings.verdict(evidence)
@@ -74,47 +74,49 @@ class KeptByReplicas:
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-class _Breaks:
-    """The spans of the history, as indices, across which writes and reads are not compared."""
+class _ExemptSpans:
+    """The ranges of history indices across which writes and reads are not compared."""
 
     def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(spans)
         self._begins = [begin for begin, _ in ordered]
-        self._ends = list(accumulate((end for _, end in ordered), max))  # of all so far
+        self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
 
     def between(self, write: Pair, read: Pair) -> bool:
         """Return whether a span lies between the invocation of a write and the end of a read."""
-        begun = bisect(self._begins, _done(read))
+        begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
 
-def _check_key(ledger: Ledger, reads: list[Pair], breaks: _Breaks, findings: Findings) -> int:
+def _check_key(ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings: Findings) -> int:
     """Check the reads of a key. Return how many followed a write that every replica confirmed."""
     by_value = {w.pair.invoke.value[1]: w.pair for w in ledger.acknowledged if w.op.f == "write"}
-    replicated = sorted((w.pair for w in ledger.acknowledged if w.op.everywhere), key=_done)
+    replicated = sorted(
+        (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
+    )
     latest: Pair | None = None  # of the writes completed so far, the one that was invoked last
     appended: list[Pair] = []
     last_seen = cache(partial(_last_reads, reads))
     count = at = 0
     for read in reads:
-        while at < len(replicated) and _done(replicated[at]) < read.invoke.index:
+        while at < len(replicated) and _completion_index(replicated[at]) < read.invoke.index:
             if latest is None or replicated[at].invoke.index > latest.invoke.index:
                 latest = replicated[at]
             appended.append(replicated[at])
             at += 1
-        if latest is None or breaks.between(latest, read):
+        if latest is None or exempt.between(latest, read):
             continue
         count += 1
         value = read.value[1]
         if isinstance(value, list):
-            known = [p for p in appended if not breaks.between(p, read)]
+            known = [p for p in appended if not exempt.between(p, read)]
             lost = next((p for p in known if p.invoke.value[1] not in value), None)
             if lost is not None:
                 saw = f"{counted(len(value), 'value')} without it"
                 _report(findings, read, saw, None, lost, last_seen)
             continue
         shown = by_value.get(value)
-        if value is None or (shown is not None and _done(shown) < latest.invoke.index):
+        if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
             _report(findings, read, seen, shown, latest, last_seen)
     return count
@@ -137,10 +139,18 @@ def _report(
     write: Pair,
     last_seen: Callable[[], Mapping[Hashable, int]],
 ) -> None:
-    """`saw`: what `read` returned instead of the value of `write`. `older`: the write of that, if
-    it was acknowledged before. `last_seen`: returns `_last_reads` of the key."""
+    """Report a read that missed a confirmed write, as a stale read or as a lost write.
+
+    Args:
+        findings: Receives the violation.
+        read: The incorrect read.
+        saw: A description of its result.
+        older: The earlier acknowledged write whose value it returned, if any.
+        write: The confirmed write that it missed.
+        last_seen: Returns `_last_reads` for the key.
+    """
     key, value = write.invoke.value
-    is_stale = last_seen().get(freeze(value), -1) > _done(read)
+    is_stale = last_seen().get(freeze(value), -1) > _completion_index(read)
     rows = [
         *([] if older is None else [(older, f"write {saw}")]),
         (write, f"write {value}, on every replica"),
@@ -152,6 +162,6 @@ def _report(
     )  # fmt: skip
 
 
-def _done(pair: Pair) -> int:
+def _completion_index(pair: Pair) -> int:
     assert pair.done is not None
     return pair.done.index

@@ -13,8 +13,8 @@ from harness.history.recorded import Recorded
 
 # A write may be unreplicated if it was acknowledged this shortly before the primary stopped, or
 # before a sample first showed the replica to be behind.
-RISK_NS: Final = 10**9
-Terms = Sequence[tuple[int, str]]  # since when, in ns, which node was the primary of a shard
+RISK_MARGIN_NS: Final = 10**9
+Terms = Sequence[tuple[int, str]]  # (start time in ns, primary) for each term of a shard
 CATCH_UP_NS: Final = 10**9  # for how long a replica counts as behind after a fault is healed
 
 
@@ -76,7 +76,7 @@ def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
         for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
             again = next((at for at, node in terms[i + 2 :] if node == old), end)
             stopped = _served_until(ledger, old, since)
-            start = min(lag.behind_since(new, old, since), stopped) - RISK_NS
+            start = min(lag.behind_since(new, old, since), stopped) - RISK_MARGIN_NS
             windows = [
                 RiskWindow(node, max(start, first), until, since)
                 for node, first, until in _missed_terms(terms[: i + 1], new, again)
@@ -86,8 +86,11 @@ def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
 
 
 def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str, int, int]]:
-    """Yield (primary, start, end) for the terms since a replica was last the primary itself. A
-    replica that is cut off through several failovers lacks the writes of several primaries."""
+    """Yield (primary, start, end) for the terms since a replica was last the primary itself.
+
+    A replica that stays partitioned through several failovers lacks the writes of several
+    primaries.
+    """
     for i in reversed(range(len(terms))):
         since, node = terms[i]
         if node == replica:
@@ -98,17 +101,19 @@ def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str,
 
 
 def _reloads(recorded: Recorded) -> Iterator[RiskWindow]:
-    """Yield the windows of faults after which the data was loaded from a disk or from another
-    shard. These put every earlier write at risk."""
+    """Yield the windows of faults after which data was loaded from disk or another shard.
+
+    Such faults put every earlier write at risk.
+    """
     record, shards = recorded.record, primary_terms(recorded)
     harms = record.asked.harms if record is not None and record.asked is not None else {}
     for began, ended in recorded.events.faults():
-        harmed, did = harms.get(began.what.fault, ()) if began.happened else (), began.what.did
+        harmed, details = harms.get(began.what.fault, ()) if began.happened else (), began.what.did
         healed = began.time if ended is None else ended.ended or ended.time
         if "slots" in harmed or ("memory" in harmed and not shards):
             yield RiskWindow(None, 0, healed, began.time)
         elif "memory" in harmed:
-            victims = did.get("nodes") or ([did["node"]] if did.get("node") else None)
+            victims = details.get("nodes") or ([details["node"]] if details.get("node") else None)
             for terms in shards.values():
                 nodes = [node for since, node in terms if since <= healed]
                 replaced = any(began.time < since <= healed for since, _ in terms)
@@ -117,8 +122,10 @@ def _reloads(recorded: Recorded) -> Iterator[RiskWindow]:
 
 
 def _served_until(ledger: Ledger, old: str, replaced_at: int) -> int:
-    """Return when a replaced primary stopped serving: at its last acknowledgement if writes failed
-    after that, else at the failover."""
+    """Return when a replaced primary stopped serving.
+
+    That is its last acknowledgement if writes failed afterwards, else the failover.
+    """
     last = max((write.time for write in ledger.acknowledged_by(old, 0, replaced_at)), default=None)
     if last is not None and any(last < w.time <= replaced_at for w in ledger.unacknowledged):
         return last
@@ -126,9 +133,12 @@ def _served_until(ledger: Ledger, old: str, replaced_at: int) -> int:
 
 
 class ReplicaLag:
-    """The lag of replicas over time. It comes from the lag that was sampled during the run, which
-    covers every cause: partitions, pauses, kills, slow links, the user's own faults, and overload.
-    For a target that reports no lag, it comes from the faults that hit the replica."""
+    """The lag of replicas over time.
+
+    The lag sampled during the run covers every cause: partitions, pauses, kills, slow links,
+    user-defined faults and overload. For a target that reports no lag, it is inferred from the
+    faults that hit the replica.
+    """
 
     def __init__(self, recorded: Recorded) -> None:
         self._samples = [
@@ -143,8 +153,10 @@ class ReplicaLag:
         self._erasing = {kind for kind, harmed in harms.items() if "memory" in harmed}
 
     def behind_since(self, replica: str, primary: str, promoted_at: int) -> int:
-        """Return the time, in ns, from which a replica was behind its primary until its promotion.
-        That is `promoted_at` if it had caught up, and 0 if it may have lacked every write."""
+        """Return since when, in ns, a replica had been behind its primary at its promotion.
+
+        That is `promoted_at` if it had caught up, and 0 if it may have lacked every write.
+        """
         samples = self._samples[: bisect_left(self._samples, promoted_at, key=lambda s: s[0])]
         # A sample holds until the next one. A replica that does not reply has no known lag.
         since, lags = promoted_at, [(time, behind.get(replica)) for time, behind in samples]

@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers import consistency, convergence
-from harness.checkers.budget import Meter, Spent, limited
+from harness.checkers.budget import BudgetExceeded, Meter, limited
 from harness.checkers.consistency import Consistency, operations
 from harness.checkers.consistency.checker import RepeatedSessions
 from harness.checkers.history_files import initial_values, named_models
@@ -121,10 +121,10 @@ def _checked(subject: Subject, judge: Callable[[Subject], Verdict]) -> Checked:
         subject.require_written_values()
         count = subject.operations(verdict)
         verdict = _without_observations(subject, verdict) or verdict
-    except (Spent, MemoryError) as e:
+    except (BudgetExceeded, MemoryError) as e:
         spent = (
             f"the checker exceeded its {e} budget"
-            if isinstance(e, Spent)
+            if isinstance(e, BudgetExceeded)
             else "the checker ran out of memory"
         )
         verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
@@ -305,7 +305,7 @@ def _by_stronger(subject: Subject, meter: Meter) -> Verdict | None:
             if subject.has_rows:
                 return _searched(subject, Table(subject.initial), half)
             return _linearizable(subject, stronger, half)
-    except (Spent, *UNFIT):
+    except (BudgetExceeded, *UNFIT):
         return None
 
 

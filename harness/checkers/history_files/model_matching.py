@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.checkers import convergence
-from harness.checkers.budget import Spent, limited
+from harness.checkers.budget import BudgetExceeded, limited
 from harness.checkers.consistency import MODELS
 from harness.checkers.consistency.checker import RepeatedSessions, Sessions, implied
 from harness.checkers.history_files import named_models
@@ -210,7 +210,7 @@ class _Fitting:
         try:
             with limited(seconds, self._subject.bytes) as meter:
                 return check_model(self._subject, model, meter) if judge is None else judge(model)
-        except Spent as e:
+        except BudgetExceeded as e:
             return _undecided(f"the checker exceeded its {e} budget")
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from harness.checkers.budget import Spent
+from harness.checkers.budget import BudgetExceeded
 from harness.checkers.linearizability.deciders import decide, decide_keys, needs_search, suited
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import (
@@ -246,7 +246,7 @@ def check_columns(
             found = _witnesses(keys, columns.keys, models, shown, pairs, of_reads=of_reads)
         except _core.Unusual:
             raise  # the file must be read again without the native scanner
-        except (Exception, Spent) as e:
+        except (Exception, BudgetExceeded) as e:
             where = f"key {names[bad[0]]}: " if columns.keys else ""
             why = f"{where}not linearizable; {_without_witness(e)}"
             return Verdict(valid=False, why=why, evidence=evidence)
@@ -279,7 +279,7 @@ def check_columns(
 def _without_witness(error: BaseException) -> str:
     """Return why an invalid verdict has no counterexample. The search has decided, so the verdict
     stands."""
-    if isinstance(error, Spent):
+    if isinstance(error, BudgetExceeded):
         return f"the checker exceeded its {error} budget before it could extract a counterexample"
     _log.debug("extracting a counterexample failed", exc_info=error)  # such as a wrong type
     return NOT_EXTRACTED

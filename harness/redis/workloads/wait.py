@@ -84,7 +84,7 @@ class Reads(msgspec.Struct, frozen=True):
 
 class Wait(KeyedWorkload):
     """Claim: the reads and writes of each key are linearizable. What all replicas have is noted in
-    the history, see `KeptByReplicas`."""
+    the history, see `WaitDurability`."""
 
     name = "wait"
     reads = frozenset({"read"})

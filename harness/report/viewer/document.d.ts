@@ -411,10 +411,20 @@ declare namespace data {
   }
 
   /**
-   * Why one operation precedes another: both as texts, and a clause. `operations`: both, by their
-   * invocations. `kind`: ww, wr, rw, process or realtime; `value` and `later` of `key` show it, as
-   * `isolation.facts` says. `because`: the edges that it follows from. Runs of earlier releases have
-   * the texts alone.
+   * A dependency that orders one operation before another.
+   *
+   * Runs of earlier releases have only `before`, `after` and `why`.
+   *
+   * Attributes:
+   *     before: A description of the earlier operation.
+   *     after: A description of the later operation.
+   *     why: A clause that explains the order.
+   *     kind: ww, wr, rw, process or realtime.
+   *     operations: The invocation indices of both operations.
+   *     key: The key on which the dependency was observed.
+   *     value: A value of `key` that shows the dependency; see `isolation.facts`.
+   *     later: A later value of `key` that shows it.
+   *     because: The edges from which this edge was inferred.
    */
   interface Edge {
     before: string;
@@ -610,8 +620,30 @@ declare namespace data {
     writes: number;
     next: [string, number] | null;
     faults: Array<[string, number, number]>;
-    alike: Array<Alike>;
+    alike: Array<KeyGroup>;
     others: number;
+  }
+
+  /**
+   * Keys with similar names on which lost writes had the same effect.
+   *
+   * Attributes:
+   *     name: The pattern of their names, with * for the parts that differ.
+   *     count: The number of keys.
+   *     keys: Their names, cut off if there are many.
+   *     writes: The number of lost writes to them.
+   *     first: The first of these writes.
+   *     effect: What the loss did to the keys; None if that is not known.
+   *     ttl_s: The longest TTL among them after a lost write; None if one has no TTL.
+   */
+  interface KeyGroup {
+    name: string;
+    count: number;
+    keys: Array<string>;
+    writes: number;
+    first: string;
+    effect: "came-back" | "missing" | "group-reverted" | "pending-again" | "reverted" | "ttl-reverted" | null;
+    ttl_s: number | null;
   }
 
   /**

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.checkers import convergence
-from harness.checkers.budget import Spent
+from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
 from harness.checkers.history_files.check import Reading
 from harness.checkers.verdict import Verdict
@@ -157,7 +157,7 @@ def test_a_lost_element_refutes_an_undecided_linearizable_set(
 
     def check_model(subject: object, model: str, meter: object) -> Verdict:
         if model == "set":
-            raise Spent("time")
+            raise BudgetExceeded("time")
         return check(subject, model, meter)
 
     monkeypatch.setattr(model_matching, "check_model", check_model)

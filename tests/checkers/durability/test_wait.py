@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from harness.checkers.durability.wait import LOST, KeptByReplicas
+from harness.checkers.durability.wait import LOST, WaitDurability
 from harness.checkers.verdict import Verdict
 from harness.history.events import FaultBegan, FaultEnded, operations
 from harness.history.operations import History, Op
@@ -27,7 +27,7 @@ def judge(*rows: Row, sure: set[int]) -> Verdict:
         replace(op, everywhere=op.f == "write" and op.type == "ok" and op.value[1] in sure)
         for op in made
     ]
-    return KeptByReplicas(["kill"]).check(Recorded(History(ops), None, fenced=False))
+    return WaitDurability(["kill"]).check(Recorded(History(ops), None, fenced=False))
 
 
 def test_a_later_read_of_an_older_value_or_of_nothing_is_a_violation() -> None:
@@ -73,7 +73,7 @@ def test_nothing_is_claimed_while_slots_move() -> None:
         ops += [*operations(began, None, 0, 10 * MS), *operations(ended, None, 0, 20 * MS)]
         ops.sort(key=lambda op: op.time)
         history = History(replace(op, index=i) for i, op in enumerate(ops))
-        return KeptByReplicas([], ["move-slots"]).check(Recorded(history, None, fenced=False))
+        return WaitDurability([], ["move-slots"]).check(Recorded(history, None, fenced=False))
 
     assert judged(1, 5).valid is False
     assert judged(25, 30).valid is False

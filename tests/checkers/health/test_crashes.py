@@ -32,7 +32,7 @@ from harness.history.events import (
 from harness.history.record import Asked, Promise, Results
 from harness.history.recorded import Recorded
 from harness.host import Host
-from harness.judging.gate import Gate, Known
+from harness.judging.gate import Gate, KnownFailure
 from harness.results import Run
 from targets.replicated.redis_model.target import RedisModel
 from tests.support.claims import record
@@ -215,7 +215,7 @@ def test_a_restart_hides_no_crash_and_a_baseline_can_list_it(tmp_path: Path) -> 
     assert results.why.startswith("crashes: 1 assertion failed: n3 failed an assertion at ")
     assert results.why.endswith("AssertionError: odd 1")
     assert results.headline.startswith("A failed assertion on n3: AssertionError at test_crashes")
-    assert Gate(baseline=[Known(claim="crashes")]).outcome(spec, results).code == 0
+    assert Gate(baseline=[KnownFailure(claim="crashes")]).outcome(spec, results).code == 0
 
 
 def test_each_exit_is_quoted_from_its_own_start(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.checkers.budget import Spent
+from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
 from harness.checkers.history_files.check import Reading
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -22,7 +22,7 @@ def judged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *undecided: str) -> 
 
     def check_model(subject: object, model: str, meter: object) -> Verdict:
         if model in undecided:
-            raise Spent("time")
+            raise BudgetExceeded("time")
         return check(subject, model, meter)
 
     monkeypatch.setattr(model_matching, "check_model", check_model)

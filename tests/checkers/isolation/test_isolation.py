@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.checkers import isolation, linearizability
-from harness.checkers.budget import Spent, limited
+from harness.checkers.budget import BudgetExceeded, limited
 from harness.checkers.isolation import LEVELS, checker
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.levels import implied
@@ -481,7 +481,7 @@ def test_an_order_that_nothing_shows_is_found() -> None:
 
 def test_a_search_for_an_order_can_be_interrupted() -> None:
     levels = Levels(hidden_order(5000).pairs())
-    with pytest.raises(Spent), limited(0.01, None):
+    with pytest.raises(BudgetExceeded), limited(0.01, None):
         levels.verdict("serializable")
 
 

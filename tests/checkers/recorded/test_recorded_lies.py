@@ -18,7 +18,7 @@ from types import SimpleNamespace
 import pytest
 
 from harness import pipeline
-from harness.checkers.durability.wait import KeptByReplicas
+from harness.checkers.durability.wait import WaitDurability
 from harness.checkers.linearizability import checker
 from harness.history.recorded import Recorded
 from harness.results import Run
@@ -73,7 +73,7 @@ def violated(recorded: Recorded) -> str | None:
     workload = make_workload(
         record.spec, record.nodes, record.target, record.prefix, promises=promises_of(record)
     )
-    claims = {**workload.claims(), "waited": KeptByReplicas([], [])}
+    claims = {**workload.claims(), "waited": WaitDurability([], [])}
     for name in sorted(claims.keys() - UNJUDGED, key=lambda name: name == "linearizable"):
         verdict = claims[name].check(recorded)
         if verdict.judged and verdict.valid is False:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.checkers.datatypes.transactions import StrongestLevel
-from harness.checkers.durability.wait import LOST, KeptByReplicas
+from harness.checkers.durability.wait import LOST, WaitDurability
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.history import History, Op
 from harness.history.recorded import Recorded
@@ -89,10 +89,10 @@ def test_without_a_read_of_a_node_it_is_unknown() -> None:
 
 def test_an_element_that_every_replica_had_must_stay() -> None:
     rows = (0, "append", None, 1, True), (1, "read", "n2", [1]), (1, "read", "n3", [])
-    verdict = KeptByReplicas([]).check(recorded(*rows))
+    verdict = WaitDurability([]).check(recorded(*rows))
     assert verdict.valid is False
     assert verdict.evidence["violations"] == {LOST: 1}
-    assert KeptByReplicas([]).check(recorded(*rows[:2])).valid is True
+    assert WaitDurability([]).check(recorded(*rows[:2])).valid is True
 
 
 def test_the_strongest_level_of_isolation_is_measured() -> None:

@@ -18,10 +18,10 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.checkers.durability.loss_groups import described
-from harness.checkers.durability.promotions import Promotions, promoted, terms_of_primaries
+from harness.checkers.durability.loss_groups import describe_groups
+from harness.checkers.durability.promotions import Promotions, promotion_clause, terms_of_primaries
 from harness.checkers.durability.write_risk import risk_windows
-from harness.checkers.findings import TOLD_MAX, Findings
+from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
@@ -154,7 +154,7 @@ class Analyzer:
     def _explain(self, analysis: Analysis, operations: list[Done], unknown: set[bytes]) -> None:
         """Find the expected replies for the violations in a database that a verdict describes."""
         found = analysis.found
-        if wrong := [*found.wrong[:TOLD_MAX], *found.stale[:TOLD_MAX]]:
+        if wrong := [*found.wrong[:MAX_DETAILED_FINDINGS], *found.stale[:MAX_DETAILED_FINDINGS]]:
             calls = {op.call for op in operations}
             if here := [op for op in wrong if op.call in calls]:
                 lost = {each.write.call for each in found.lost}
@@ -280,7 +280,7 @@ class KeptWrites:
     def _invalid(self, recorded: Recorded, lost: list[Lost], evidence: dict[str, Any]) -> Verdict:
         findings, promotions = Findings(recorded), Promotions(recorded)
         describe = self._analyzer.describe
-        effects = described(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
+        effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         for each in sorted(lost, key=longevity, reverse=True):
             write, shown = each.write.pair, each.shown.pair
             rows = [(write, describe(write)), (shown, _with_reply(shown, describe, recorded))]
@@ -291,12 +291,12 @@ class KeptWrites:
             start = after[0] if after is not None and after[0] < write.invoke.time else None
             findings.report(
                 LOST, rows, first=write, wrong=shown, lost=[write], command=rows[0][1],
-                promotion="" if after is None else promoted(node, after[1], after[0] / 1e9),
+                promotion="" if after is None else promotion_clause(node, after[1], after[0] / 1e9),
                 time=start, effects=effects, total=len(lost), keys=_named_keys(each.keys),
             )  # fmt: skip
         evidence["lost_commands"] = _by_command(lost)
         evidence["terms"] = msgspec.to_builtins(terms(recorded, lost, describe))
-        example = "for example, " * (len(lost) > 1) + findings.told[0].sentence
+        example = "for example, " * (len(lost) > 1) + findings.detailed[0].sentence
         why = f"{LOST.counted(len(lost))}: {effects}; {example}"
         return replace(findings.verdict(evidence), why=why)
 

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from harness.checkers.durability.promotions import SEEN_LATE_NS
+from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
 from harness.redis.application.checking.effects import KeyLoss, Lost, effective, overwrites, visible
 from harness.redis.application.checking.execution import (
@@ -641,7 +641,7 @@ def terms_of(operations: Sequence[Done], changes: Changes) -> list[list[Term]]:
 def _begin(times: Sequence[int], after: int, until: int) -> int:
     """Return when a former primary began its new term: after its longest silence since another node
     took over."""
-    end = until + SEEN_LATE_NS
+    end = until + PROMOTION_DETECTION_DELAY_NS
     bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
     return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
 

@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from harness.checkers.durability.loss_groups import Alike, Effect, Term
+from harness.checkers.durability.loss_groups import Effect, KeyGroup, Term
 from harness.checkers.durability.promotions import Promotions
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -67,16 +67,16 @@ def terms(
 def successor(promotions: Promotions, node: str, sent: int, shown: int) -> tuple[int, str] | None:
     """Return when which node replaced the node that acknowledged a lost write. That was before the
     write if the node was a stale primary. `sent`, `shown`: the times of the write and the read."""
-    return promotions.instead(node, sent) or promotions.after(node, sent, shown)
+    return promotions.other_primary(node, sent) or promotions.after(node, sent, shown)
 
 
 def key_groups(
     lost: Iterable[Lost], describe: Callable[[Pair], str] = describe_command
-) -> list[Alike]:
+) -> list[KeyGroup]:
     """Return the keys of lost writes by pattern and effect: long-lived keys first, and among keys
     of a similar lifetime the largest group."""
-    groups: dict[tuple[str, Effect | None], Alike] = {}
-    group_of: dict[bytes, Alike] = {}
+    groups: dict[tuple[str, Effect | None], KeyGroup] = {}
+    group_of: dict[bytes, KeyGroup] = {}
     for each in lost:
         counted_in = set[int]()
         for key in sorted(each.keys):
@@ -86,7 +86,7 @@ def key_groups(
                 name = alike(text)
                 if (name, effect) not in groups:
                     first = describe(each.write.pair)
-                    groups[name, effect] = Alike(name=name, first=first, effect=effect, ttl_s=0)
+                    groups[name, effect] = KeyGroup(name=name, first=first, effect=effect, ttl_s=0)
                 group = group_of[key] = groups[name, effect]
                 group.count += 1
                 if len(group.keys) < MAX_KEYS:
