@@ -173,6 +173,7 @@ MODULES: Final = {
     "harness.inputs.utf8": "harness.inputs.files",
     "harness.interpreter": "harness.running.interpreter",
     "harness.judge": "harness.judging.judge",
+    "harness.judging.extent": "harness.judging.impact",
     "harness.models.expiring": "harness.models.register",
     "harness.models.fifo": "harness.models.containers",
     "harness.models.growing": "harness.models.set",

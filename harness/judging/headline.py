@@ -19,8 +19,8 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed
 from harness.history.wording import named
 from harness.judging.causes import likely_cause
-from harness.judging.extent import lost_of_acknowledged
-from harness.judging.moment import endpoints, loss_window_of
+from harness.judging.impact import lost_of_acknowledged
+from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject

@@ -52,7 +52,7 @@ from harness.history.faults import REPLIED
 from harness.history.record import Asked, Promise, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import counted, listed, measured
-from harness.judging.expectation import expected_loss_warnings
+from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
 from harness.violations.titles import title

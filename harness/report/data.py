@@ -22,9 +22,9 @@ from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.extent import summarize_impact
 from harness.judging.headline import with_headlines
-from harness.judging.moment import violation_interval
+from harness.judging.impact import summarize_impact
+from harness.judging.violation_time import violation_interval
 from harness.registry import compat
 from harness.report import happened
 from harness.report.advice import Advice, advice

@@ -20,7 +20,7 @@ from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.moment import LossWindow
+from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture

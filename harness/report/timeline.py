@@ -13,7 +13,7 @@ import msgspec
 from harness.checkers.durability.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import did
-from harness.judging.moment import ViolationInterval
+from harness.judging.violation_time import ViolationInterval
 from harness.report.periods import down, without
 
 LINES_MAX: Final = 4  # kinds of fault that have a line of their own

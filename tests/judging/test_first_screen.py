@@ -17,8 +17,8 @@ from harness.checkers.witness import witnesses
 from harness.history.events import Compared, Difference, FaultBegan, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.judging.extent import UNCOUNTED, summarize_impact
-from harness.judging.moment import loss_window, value_presence, violation_interval
+from harness.judging.impact import UNCOUNTED, summarize_impact
+from harness.judging.violation_time import loss_window, value_presence, violation_interval
 from harness.models.register import CasRegister
 from harness.redis.checkers import (
     aborts,

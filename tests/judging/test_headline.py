@@ -12,8 +12,8 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, Primaries, operations
 from harness.history.record import Acted, Looked, Results, Scope
 from harness.history.recorded import Recorded
-from harness.judging.extent import summarize_impact
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
+from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
 from tests.support.claims import MS, Row, one_by_one, overlapping

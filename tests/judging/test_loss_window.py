@@ -8,7 +8,7 @@ import pytest
 
 from harness.history import History, Op
 from harness.history.recorded import Recorded
-from harness.judging.moment import element_presence, loss_window
+from harness.judging.violation_time import element_presence, loss_window
 
 MS = 1_000_000
 

@@ -14,7 +14,7 @@ import msgspec
 from harness.history import sentences
 from harness.history.events import Event, Primaries
 from harness.history.recorded import Recorded
-from harness.judging.moment import LossWindow
+from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
 
 STOOD_MAX: Final = 2  # faults that are told beside a promotion
