@@ -14,9 +14,9 @@ find_package(Python 3.11 COMPONENTS Interpreter Development.Module REQUIRED)
 find_package(nanobind CONFIG REQUIRED)
 nanobind_add_module(_core NB_STATIC NOMINSIZE
   harness/native/module.cpp
-  harness/native/formats/scanned.cpp
-  harness/native/isolation/transactions.cpp
-  harness/native/proxy/links.cpp
+  harness/native/formats/bindings.cpp
+  harness/native/isolation/bindings.cpp
+  harness/native/proxy/bindings.cpp
   harness/native/resp/front.cpp
   harness/native/simulation/simulation.cpp)
 target_include_directories(_core PRIVATE harness/native)

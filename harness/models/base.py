@@ -69,7 +69,7 @@ class Versioned(Protocol):
         ...
 
 
-# Roles of operations on a register, as in native/linearizability/letters.hpp.
+# Roles of operations on a register, as in native/linearizability/encoding.hpp.
 READ, WRITE, CAS = range(3)
 
 

@@ -5,6 +5,6 @@ isolation/         transactional isolation levels
 formats/           parsers of history files
 proxy/             the data path of the fault proxy
 simulation/        the simulator's event queue, clocks and links
-resp/              all that knows RESP: the reference's sockets, the recorder, the load generator
+resp/              RESP parsing: the reference's fast path, the recorder, the load generator
 preload/           a separate C library that injects disk and clock faults into real processes
 """

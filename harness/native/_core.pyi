@@ -10,9 +10,10 @@ from harness.checkers.isolation.observed import Transaction
 from harness.history.operations import Pair
 from harness.simulation.link import Delays
 
-# Buffers are columns with one element an operation, int64 for `call` and `ret`, else int32; where
-# letters are given, `requires` and `installs` have one element a letter. An outcome of a key is
-# (valid: 1, 0 or -1, how, order, configurations, bytes, stuck), see Verdict in history.hpp.
+# Buffers are columns with one element per operation: int64 for `call` and `ret`, otherwise int32.
+# A "letter" is the id of a distinct operation. If `letter` is passed, `requires` and `installs`
+# have one element per letter. The result for a key is (valid: 1, 0 or -1, how, order,
+# configurations, bytes, stuck); see Verdict in history.hpp.
 
 def check(
     call: Buffer,
@@ -35,7 +36,7 @@ def check(
 ) -> tuple[int, list[tuple[int, str, list[int], int, int, int]]]: ...
 
 class Few:
-    """The operations of one key, of which subsets are decided. The columns are those of `check`."""
+    """Checks subsets of one key's operations. The columns are the same as for `check`."""
 
     def __init__(
         self,
@@ -51,7 +52,7 @@ class Few:
         texts: tuple[list[str], list[str]] | None,
     ) -> None: ...
     def check(self, rows: Buffer, open: Buffer, configurations: int, bytes: int) -> tuple[int, int]:
-        """Decide some rows, of which some have no return: (valid, configurations)."""
+        """Check `rows`, ignoring the returns flagged in `open`. Return (valid, configurations)."""
 
 def edn_lines(text: bytes) -> bytes | None: ...
 def commands(data: bytes) -> tuple[list[tuple[bytes, ...]], int]: ...
@@ -118,8 +119,8 @@ class Clock:
         """Move the wall clock by `ns`; the monotonic clock is not affected."""
 
 NANOS: int
-START_NS: int  # when a world begins
-RETRANSMIT_NS: int  # the first time-out of TCP
+START_NS: int  # the start time of a simulation
+RETRANSMIT_NS: int  # TCP's initial retransmission timeout
 LOOPBACK_NS: int  # the latency within a host
 
 class TraceText:
@@ -128,7 +129,7 @@ class TraceText:
     sealed: bool  # whether later lines are ignored
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
-        """`write`: is given the text in pieces."""
+        """`write` receives the text in chunks."""
     @property
     def count(self) -> int:
         """The number of lines."""
@@ -164,7 +165,7 @@ class Link:
     def lost(self) -> int: ...
     def reshape(self, delay_ns: int, jitter_ns: int, bytes_per_s: int) -> None: ...
     def latency(self) -> int:
-        """Draw the latency of a segment, retransmissions of lost ones included."""
+        """Sample the latency of a segment, including retransmissions."""
     def send(
         self,
         now: int,
@@ -186,24 +187,27 @@ class Callback(asyncio.TimerHandle):
     ) -> None: ...
 
 class Processor:
-    """The processor of a simulated process: it is busy until `busy_until`, and executes nothing
-    unless it `runs`."""
+    """The CPU of a simulated process.
+
+    Attributes:
+        busy_until: The true time at which it can run the next callback.
+        runs: False while the process is paused or dead.
+    """
 
     busy_until: int
     runs: bool
     def __init__(self, clock: Clock, lane: str) -> None: ...
 
 class Events:
-    """The events of a simulated world, in order of time, and the callbacks that they make ready.
+    """The simulator's event queue.
 
-    A `lane` is the name of the process or disk that an event belongs to: the order of events at the
-    same time is drawn for their lanes, and is that of their creation within one. A process is None
-    for the harness.
+    A `lane` is the name of the process or disk that an event belongs to. Simultaneous events are
+    ordered pseudo-randomly by lane, and by creation within a lane. The process None is the harness.
     """
 
     def __init__(self, loop: object, process: ContextVar[Any], clock: Clock) -> None:
-        """`loop`: the event loop, which draws the order of lanes and handles errors. `process`:
-        holds the process whose code runs. `clock`: of the harness."""
+        """`loop` supplies the order of lanes and handles errors. `process` holds the running
+        process. `clock` is the harness's clock."""
     @property
     def now(self) -> int:
         """The true time, in nanoseconds."""
@@ -238,57 +242,60 @@ class Events:
     def resume(self, process: Processor) -> None:
         """Deliver the callbacks that became ready while a process was paused."""
     def reset_timers(self, clock: Clock) -> None:
-        """Recompute when the timers of a clock end, after its drift has changed."""
+        """Recompute when a clock's timers fire, after its drift has changed."""
     def run(self) -> None:
         """Process events, each with all callbacks that it makes ready, until `stop` is called."""
     def stop(self) -> None: ...
     def end(self) -> None:
-        """Forget all events, and ignore later ones."""
+        """Discard all events, and ignore later ones."""
 
 class Traffic:
-    """The connections of all links, in a thread of their own that copies their bytes.
+    """The data path of the fault proxy: a thread that forwards the bytes of all connections.
 
-    A flow is the traffic from one process to another; it has a number, as has each connection.
+    A flow is all traffic from one process to another. Flows and connections have integer ids.
     """
 
     def __init__(self, seed: int) -> None: ...
     def flow(self) -> int:
         """Create a flow."""
     def accept(self, fd: int, there: int, back: int, node: str) -> int:
-        """Take the socket of a client over; return its connection. `there`, `back`: the flows from
-        and to the client. `node`: where it leads, if the client is another program,
-        which is recorded; else ""."""
+        """Take ownership of a client's socket, and return the id of the new connection.
+
+        Args:
+            fd: The accepted socket.
+            there: The flow from the client.
+            back: The flow to the client.
+            node: The destination if the client is an external application, otherwise "".
+        """
     def waits(self, connection: int) -> bool:
-        """Return whether the client has not given up."""
+        """Return whether the client is still connected."""
     def connect(self, connection: int, fd: int) -> None:
-        """Take the socket over that leads to the server."""
+        """Take ownership of the socket to the server."""
     def reset(self, connection: int) -> None: ...
     def reset_all(self, there: int) -> int:
-        """Reset all connections whose clients send by a flow; return their number."""
+        """Reset all connections whose clients send on the flow `there`, and return their count."""
     def silence(self, there: int, silent: bool) -> None:
-        """Cut the present connections whose clients send by a flow, and no later ones."""
+        """Block or unblock the existing connections whose clients send on the flow `there`."""
     def cut(self, flows: list[int]) -> None:
-        """Cut exactly these flows."""
+        """Block exactly these flows, and heal all others."""
     def shape(self, flow: int, delay_s: float, jitter_s: float, bytes_per_s: float) -> None: ...
     def drop(self, flow: int) -> None:
-        """Drop the held bytes, and all later ones of the connections that there are."""
+        """Drop the held bytes of a flow, and all later bytes of its existing connections."""
     def stats(self, flow: int) -> tuple[int, int, int, int, int]:
         """Return the bytes passed, held in total, delayed, held now, and dropped."""
     def rename(self, rename: Callable[[str, bytes], bytes]) -> None:
-        """Have a function put other addresses into the replies of a process that name servers.
-        Call it before anything is accepted."""
+        """Set the callback that rewrites server addresses in replies. Call it before `accept`."""
     def end(self) -> None:
-        """End the thread, and close all connections."""
+        """Stop the thread, and close all connections."""
     def record(self, fd: int, most_bytes: int, most_commands: int) -> None:
-        """Record to an open file, see `recording.frames`, and close it in the end. Stop
-        after so many bytes or commands."""
+        """Record to the open file `fd`, taking ownership of it. Stop at either limit."""
     def heard(self) -> tuple[int, int, int]:
-        """Return how many connections and commands there were, and how many of these may write."""
+        """Return the numbers of recorded connections, commands, and commands that may write."""
     def end_recording(self) -> int:
-        """Complete the file; return the number of an error, 0 for none."""
+        """Close the recording. Return an errno, or 0 on success."""
 
 class Transactions:
-    """The transactions of a history, judged by level. Transactions are numbered from 0 on."""
+    """Checks the isolation levels of a history. Transactions are identified by index, from 0."""
 
     def __init__(
         self,
@@ -300,75 +307,88 @@ class Transactions:
     ) -> None: ...
     @property
     def malformed(self) -> list[int]:
-        """Transactions that no history may have; then nothing else may be asked."""
+        """Transactions that make the history unusable. If there are any, call nothing else."""
     def counts(self) -> tuple[int, int, int, int]:
-        """Return how many took effect, and were committed; their sessions; what they read."""
+        """Return (transactions that took effect, committed ones, sessions, external reads)."""
     def anomalies(self) -> dict[str, list[int]]:
-        """Return the transactions that show the first anomaly of each kind that is no cycle."""
+        """Return the transactions of the first occurrence of each non-cyclic anomaly."""
     def serial(self) -> tuple[bool, bool, bool]:
-        """Return whether an execution of one after the other was found, which respects the order of
-        sessions, whether it respects real time, and whether each key does."""
+        """Search greedily for a serial execution that respects session order.
+
+        Return (found, respects real time, respects real time per key).
+        """
     def nearly(self) -> tuple[bool, bool, bool]:
-        """Return whether the execution that `serial` found shows snapshot isolation in which each
-        begins after what had ended, the same in each session, and causal consistency, though a few
-        reads in it are stale."""
+        """Return the levels that the execution from `serial` proves despite a few stale reads.
+
+        The result is (strong snapshot isolation, strong session snapshot isolation, causal).
+        """
     def suspects(self) -> list[int]:
-        """Return a few transactions that all anomalies are among, as that execution shows; none if
-        it does not."""
+        """Return a few transactions that contain all anomalies of that execution, or []."""
     def cycle(self, kinds: int, snapshots: bool) -> list[int]:
-        """Return a cycle of dependencies. `snapshots`: one without adjacent rw edges."""
+        """Return a dependency cycle, or []. With `snapshots`, one without adjacent rw edges."""
     def pair(self, kinds: int, snapshots: bool) -> list[int]:
-        """Return two transactions that may contradict each other by dependencies of some kinds, or
-        none. `snapshots`: by others than two rw edges."""
+        """Return two transactions that may form a cycle over edges of `kinds`, or [].
+
+        With `snapshots`, a cycle of two rw edges does not count.
+        """
     def execution(
         self, kinds: int, snapshots: bool, work: int
     ) -> tuple[bool | None, list[int], int]:
-        """Return whether there is an execution, None where that is not known; what contradicts it;
-        how many pairs of transactions may still have either order. `work`: how many nodes and
-        options the search may look at."""
+        """Search for a serializable or, with `snapshots`, a snapshot-isolated execution.
+
+        Return (whether one exists or None if undecided, a counterexample, the number of transaction
+        pairs whose order is open). `work` limits the nodes and options that the search visits.
+        """
     def mostly_in_time(
         self, kinds: int, snapshots: bool, work: int
     ) -> tuple[bool | None, list[int]]:
-        """Return whether there is an execution, None where that is not known, and what contradicts
-        it. Transactions that contradict the order of real time need not keep it. `work`: as for
-        `execution`."""
+        """Like `execution`, but drop the real-time constraints of transactions that violate them.
+
+        Return (whether an execution exists or None if undecided, a counterexample).
+        """
     def contradiction(self, level: str) -> list[int] | None:
-        """Return what contradicts a level that has axioms; None where that is not decided."""
+        """Return transactions that violate an axiomatic level: [] if it holds, None if unknown."""
     def with_readers(self, wanted: list[int]) -> list[int]:
-        """Return transactions with those that show the order of lists which several of them use."""
+        """Return `wanted`, plus the readers that reveal the order of their shared lists."""
     @property
     def is_open(self) -> bool:
-        """Whether reads may have seen any of several versions."""
+        """Whether any read may have seen one of several versions."""
     def items(self) -> Transactions | None:
-        """Return these without what selects did not find; None if there are no selects."""
+        """Return this history without the misses of range queries, or None if it has none."""
     def sources(self, wanted: list[int]) -> list[int]:
-        """Return the other transactions that wrote what these read."""
+        """Return the other transactions that wrote what the `wanted` ones read."""
     def excerpt(self, wanted: list[int]) -> Transactions:
-        """Return these transactions, with the writes of those that they read from."""
+        """Return a history of the `wanted` transactions and the writes that they read."""
 
 class Unusual(ValueError):
-    """The text of a history has something that only the readers in Python know."""
+    """The history uses syntax or features that only the Python readers support."""
 
 class Text:
-    """The operations in the text of a history. Operations are numbered from 0 on, in the order of
-    their invocations."""
+    """A scanned history file. Operations are numbered from 0, in invocation order."""
 
     def __init__(
         self, data: Buffer, own: bool, edn: bool, drops_nil: bool, keyed: bool, mapped: bool
     ) -> None:
-        """`own`: the harness wrote it. `edn`: it is in EDN, else in JSON. `drops_nil`: reads that
-        returned nil are left out. `keyed`: values are [key, value]. `mapped`: `data` is a file
-        in memory, whose pages may be given back. Raises `Unusual`."""
+        """Scan `data`, or raise `Unusual`.
+
+        Args:
+            data: The contents of the file.
+            own: Whether the harness wrote it.
+            edn: Whether it is EDN rather than JSON.
+            drops_nil: Whether to drop reads that returned nil.
+            keyed: Whether values are [key, value] pairs.
+            mapped: Whether `data` is memory-mapped, so that its pages can be released.
+        """
     def __len__(self) -> int: ...
     @property
     def names(self) -> list[str]:
-        """The kinds of operations."""
+        """The function names (`f`) that occur."""
     @property
     def fields(self) -> list[str]:
         """The names of the fields that the events of clients have."""
     @property
     def nil_reads(self) -> int:
-        """The number of reads that returned nil and were left out."""
+        """The number of reads that returned nil and were dropped."""
     @property
     def is_sorted(self) -> bool:
         """Whether the times contradicted the line order, so that the events were sorted."""
@@ -379,26 +399,30 @@ class Text:
         """Whether all values may be [key, value]."""
     def has_transactions(self, grouped: bool) -> bool: ...
     def operation(self, number: int) -> tuple[int, int, bytes, bytes | None]:
-        """Return where an operation was invoked and ended, and these events in JSON."""
+        """Return (call position, return position, invocation JSON, completion JSON or None)."""
     def at(self, call: int) -> int:
         """Return the number of the operation that was invoked at a position, or -1."""
     def transactions(self, grouped: bool, timed: bool, initial: str) -> Transactions:
         """Raises `Unusual`."""
     def columns(self, keyed: bool, primary: bool) -> dict[str, Any]:
-        """Return columns as bytes, and `keys` and `values` as (whole numbers, (place, text in JSON)
-        of the others). Raises `Unusual`."""
+        """Return the columns as bytes, or raise `Unusual`.
+
+        `keys` and `values` are (the integer of each id, [(id, JSON text) of each non-integer]).
+        """
 
 class Sessions:
-    """Transactions in the text of a history that has them by session, as Plume writes it."""
+    """A scanned history file in Plume's format."""
 
     def __init__(self, data: Buffer) -> None:
         """Raises `Unusual`."""
     def __len__(self) -> int: ...
     def lines(self, number: int) -> tuple[int, bytes]:
-        """Return the number of the session of a transaction, and its lines."""
+        """Return the session id and the source lines of a transaction."""
     def transactions(self) -> Transactions: ...
 
 class Front:
+    """The native fast path for a node's client sockets; see resp/front.hpp."""
+
     def __init__(
         self, values: dict[bytes, Any], expiring: dict[bytes, Any], dirty: dict[bytes, int], /
     ) -> None: ...

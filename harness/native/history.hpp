@@ -1,4 +1,7 @@
-// Operations of a history with ranks for times, split by key.
+// The basic types of the linearizability checker: operations, states and verdicts.
+//
+// Timestamps are replaced by ranks, and the states of the model by integer ids, so an operation is
+// four integers.
 #pragma once
 #include <algorithm>
 #include <climits>
@@ -10,11 +13,14 @@
 
 namespace harness {
 
-constexpr int32_t NEVER = INT32_MAX;  // the return of an operation of unknown outcome
-constexpr int32_t ANY = -1;           // requires: legal in every state
-constexpr int32_t OPAQUE = -2;        // requires: only the model's step knows; installs: its letter
-constexpr int32_t KEEP = -1;          // installs: leaves the state as it is
+constexpr int32_t NEVER = INT32_MAX;  // the return time of an operation of unknown outcome
+constexpr int32_t ANY = -1;           // as `req`: the operation is legal in every state
+// As `req`: the model's step function decides, and `ins` is the id of the distinct operation to
+// pass to it.
+constexpr int32_t OPAQUE = -2;
+constexpr int32_t KEEP = -1;  // as `ins`: the operation leaves the state unchanged
 
+// Scrambles the bits of `x`, for use as a hash.
 inline uint64_t mix(uint64_t x) {
   x ^= x >> 32;
   x *= 0xd6e8feb86659fd93ull;
@@ -23,12 +29,16 @@ inline uint64_t mix(uint64_t x) {
   return x ^ (x >> 32);
 }
 
-// requires: legal in every state but this one; the operation keeps the state.
+// As `req`: the operation is legal in every state except `state`, and leaves the state unchanged. A
+// failed compare-and-set is an example.
 constexpr int32_t all_but(int32_t state) { return -3 - state; }
 constexpr bool is_all_but(int32_t requires_) { return requires_ <= -3; }
 
-// `req`: the one state in which it is legal, ANY, OPAQUE or all_but(state). `ins`: the state that
-// it leaves, or KEEP. States are ids from 0; 0 is the initial one.
+// An operation on one key. States are ids from 0, and 0 is the initial state.
+//
+// - `call`, `ret`: the ranks of the invocation and the completion.
+// - `req`: the state that the operation requires, or ANY, OPAQUE or all_but(state).
+// - `ins`: the state that the operation installs, or KEEP.
 struct Op {
   int32_t call, ret, req, ins;
   bool read_only() const { return ins == KEEP; }
@@ -37,20 +47,24 @@ struct Op {
   }
 };
 
-// Sort by ranks, which are distinct: in place where the items are nearly sorted, else in linear
-// time where the ranks are dense.
+// Sorts items by their ranks, which must be distinct.
+//
+// The input is usually almost sorted, so insertion sort runs first, with a budget of four moves per
+// item. If the budget runs out, dense ranks get a linear-time bucket sort, and sparse ranks
+// std::sort.
 template <typename T, typename RankOf>
 void sort_by_rank(std::vector<T>& items, RankOf rank_of) {
-  int64_t moves = 4 * static_cast<int64_t>(items.size());
+  int64_t moves_left = 4 * static_cast<int64_t>(items.size());
   for (size_t i = 1; i < items.size(); i++) {
     if (rank_of(items[i - 1]) <= rank_of(items[i])) continue;
     T item = items[i];
     size_t k = i;
-    for (; k > 0 && rank_of(item) < rank_of(items[k - 1]); k--, moves--) items[k] = items[k - 1];
+    for (; k > 0 && rank_of(item) < rank_of(items[k - 1]); k--, moves_left--)
+      items[k] = items[k - 1];
     items[k] = item;
-    if (moves < 0) break;
+    if (moves_left < 0) break;
   }
-  if (moves >= 0) return;
+  if (moves_left >= 0) return;
   auto [low, high] = std::minmax_element(
       items.begin(), items.end(), [&](const T& a, const T& b) { return rank_of(a) < rank_of(b); });
   int32_t first = rank_of(*low);
@@ -58,19 +72,21 @@ void sort_by_rank(std::vector<T>& items, RankOf rank_of) {
   if (range > 8 * items.size())
     return std::sort(items.begin(), items.end(),
                      [&](const T& a, const T& b) { return rank_of(a) < rank_of(b); });
-  std::vector<int32_t> at(range, -1);
+  std::vector<int32_t> index_by_rank(range, -1);
   for (size_t i = 0; i < items.size(); i++)
-    at[static_cast<size_t>(rank_of(items[i]) - first)] = static_cast<int32_t>(i);
+    index_by_rank[static_cast<size_t>(rank_of(items[i]) - first)] = static_cast<int32_t>(i);
   std::vector<T> sorted;
   sorted.reserve(items.size());
-  for (int32_t i : at)
+  for (int32_t i : index_by_rank)
     if (i >= 0) sorted.push_back(items[static_cast<size_t>(i)]);
   items = std::move(sorted);
 }
 
-// Ranks keep the order of times; a call at the instant of a return comes first, so that both
-// ends of an operation's interval are closed and equal stamps never order two operations. Times
-// that are distinct and dense, as places in a history are, are their own ranks.
+// Maps timestamps to distinct 32-bit ranks in the same order.
+//
+// A call sorts before a return with the same timestamp, so equal timestamps never order two
+// operations. Timestamps that are already distinct and dense, such as indexes in a history, are
+// only shifted to start at 0.
 class Ranks {
  public:
   Ranks(std::span<const int64_t> call, std::span<const int64_t> ret) : call_(call), ret_(ret) {
@@ -99,19 +115,19 @@ class Ranks {
  private:
   std::span<const int64_t> call_, ret_;
   int64_t first_;
-  std::vector<int32_t> calls_, rets_;  // empty: the times are the ranks
+  std::vector<int32_t> calls_, rets_;  // empty if the shifted timestamps are the ranks
 
   bool has_ties(uint64_t range) const {
-    std::vector<uint64_t> taken(range / 64 + 1);
+    std::vector<uint64_t> occupied(range / 64 + 1);
     uint64_t tie = 0;
-    auto take = [&](int64_t time) {
+    auto occupy = [&](int64_t time) {
       auto at = static_cast<uint64_t>(time - first_);
-      tie |= taken[at >> 6] >> (at & 63) & 1;
-      taken[at >> 6] |= 1ull << (at & 63);
+      tie |= occupied[at >> 6] >> (at & 63) & 1;
+      occupied[at >> 6] |= 1ull << (at & 63);
     };
     for (size_t i = 0; i < call_.size(); i++) {
-      take(call_[i]);
-      if (ret_[i] != INT64_MAX) take(ret_[i]);
+      occupy(call_[i]);
+      if (ret_[i] != INT64_MAX) occupy(ret_[i]);
     }
     return tie;
   }
@@ -141,16 +157,19 @@ class Ranks {
   }
 };
 
-// Maps global states to dense ids of a partition; its tables need no clearing between partitions.
-class States {
+// Maps the global state ids of a history to dense ids within one partition.
+//
+// This is a sparse set: an entry of `sparse_` counts only if `dense_` points back to it, so
+// starting a new partition takes constant time.
+class StateMap {
  public:
-  void begin() {  // the initial state becomes 0
+  void begin() {  // starts a partition; the initial state gets id 0
     identity_ = false;
     dense_.clear();
     size_ = 0;
     of(0);
   }
-  void begin_with_all(int32_t states) {  // ids are the global states
+  void begin_with_all(int32_t states) {  // starts a partition that uses the global ids
     identity_ = true;
     size_ = states;
   }
@@ -161,8 +180,8 @@ class States {
     }
     auto s = static_cast<size_t>(state);
     if (s >= sparse_.size()) sparse_.resize(std::max(s + 1, 2 * sparse_.size()));
-    int32_t known = sparse_[s];
-    if (known < size_ && dense_[known] == state) return known;
+    int32_t id = sparse_[s];
+    if (id < size_ && dense_[id] == state) return id;
     dense_.push_back(state);
     return sparse_[s] = size_++;
   }
@@ -176,20 +195,24 @@ class States {
   std::vector<int32_t> sparse_, dense_;
 };
 
-// The operations of one key, by call, and the row of each in the columns.
+// The operations of one key, sorted by call, and the row of each in the input columns.
 struct Partition {
   std::span<Op> ops;
   std::span<int32_t> row;
+  // Whether any operation requires OPAQUE, and whether any requires all_but().
   bool opaque = false, all_buts = false;
 };
 
+// The result for one key.
 struct Verdict {
-  int valid = -1;  // 1 linearizable, 0 not, -1 undecided; `how`: why
+  int valid = -1;  // 1: linearizable, 0: not linearizable, -1: undecided
+  // The deciding algorithm, the kind of violation, or the reason for giving up.
   const char* how = "";
-  std::vector<int32_t> order;  // valid: a linearization; invalid: operations of a core, if known
+  // If valid, a linearization; if invalid, the operations that conflict, where known.
+  std::vector<int32_t> order;
   int64_t configurations = 0;
   int64_t bytes = 0;
-  int32_t stuck = -1;  // the operation that can't be explained, or -1
+  int32_t stuck = -1;  // the operation that cannot be linearized, or -1
 };
 
 }  // namespace harness

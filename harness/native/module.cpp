@@ -1,4 +1,8 @@
-// Python bindings: the search core, columns in and plain tuples out; the load generator.
+// Defines the Python module `_core`, with the bindings of the linearizability checker and the load
+// generator. The other directories have their own binding files.
+//
+// The bindings validate their input, because the C++ code indexes arrays without bounds checks. On
+// the Python side, a distinct operation is called a `distinct_op`.
 #include <nanobind/nanobind.h>
 #include <nanobind/ndarray.h>
 #include <nanobind/stl/optional.h>
@@ -9,15 +13,15 @@
 #include <optional>
 #include <stdexcept>
 
+#include "formats/bindings.hpp"
 #include "formats/edn.hpp"
-#include "formats/scanned.hpp"
-#include "isolation/transactions.hpp"
+#include "isolation/bindings.hpp"
 #include "linearizability/containers.hpp"
-#include "linearizability/keys.hpp"
-#include "linearizability/letters.hpp"
+#include "linearizability/encoding.hpp"
+#include "linearizability/key_checker.hpp"
+#include "linearizability/string_append.hpp"
 #include "linearizability/subsets.hpp"
-#include "linearizability/texts.hpp"
-#include "proxy/links.hpp"
+#include "proxy/bindings.hpp"
 #include "resp/front.hpp"
 #include "resp/load.hpp"
 #include "resp/resp.hpp"
@@ -31,6 +35,7 @@ using Column = nb::ndarray<const T, nb::ndim<1>, nb::c_contig, nb::device::cpu>;
 
 namespace {
 
+// Returns a view of `column`, which must have `n` rows.
 template <typename T>
 std::span<const T> rows(const Column<T>& column, size_t n) {
   if (column.size() != n) throw std::invalid_argument("the columns differ in length");
@@ -54,10 +59,10 @@ Values values_of(const Column<int32_t>& f, const Column<int32_t>& shape, const C
   return {rows(f, n), rows(shape, n), rows(a, n), rows(b, n), rows(c, n), rows(ret, n)};
 }
 
-nb::tuple letters(Column<int32_t> f, Column<int32_t> shape, Column<int32_t> a, Column<int32_t> b,
-                  Column<int32_t> c, Column<int64_t> ret) {
-  Distinct found = distinct(values_of(f, shape, a, b, c, ret));
-  return nb::make_tuple(as_bytes(found.letter), found.first_row);
+nb::tuple find_distinct_ops(Column<int32_t> f, Column<int32_t> shape, Column<int32_t> a,
+                            Column<int32_t> b, Column<int32_t> c, Column<int64_t> ret) {
+  DistinctOps found = distinct(values_of(f, shape, a, b, c, ret));
+  return nb::make_tuple(as_bytes(found.distinct_op), found.first_row);
 }
 
 nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int32_t> shape,
@@ -67,134 +72,143 @@ nb::object register_states(Column<int32_t> roles, Column<int32_t> f, Column<int3
   for (int32_t name : values.f)
     if (name < 0 || name >= static_cast<int32_t>(roles.size()))
       throw std::out_of_range("an operation without a role");
-  auto joined = registers(values, {roles.data(), roles.size()}, differed);
-  if (!joined) return nb::none();
-  return nb::make_tuple(as_bytes(joined->requires_), as_bytes(joined->installs));
+  auto transitions = registers(values, {roles.data(), roles.size()}, differed);
+  if (!transitions) return nb::none();
+  return nb::make_tuple(as_bytes(transitions->requires_), as_bytes(transitions->installs));
 }
 
-// Whether an operation requires and installs states below `states`; `opaque`: how many opaque
-// operations the model has.
-bool names_known_states(int32_t requires_, int32_t installs, int32_t states, int64_t opaque) {
+// Returns whether an operation refers only to states below `states`. `opaque` is the number of
+// opaque operations that the model has.
+bool has_valid_states(int32_t requires_, int32_t installs, int32_t states, int64_t opaque) {
   if (requires_ == OPAQUE) return installs >= 0 && installs < opaque;
   if (installs < KEEP || installs >= states || requires_ >= states) return false;
   if (!is_all_but(requires_)) return true;
   return requires_ > all_but(states) && installs == KEEP;
 }
 
-using TextsOfLetters = std::optional<std::pair<std::vector<std::string>, std::vector<std::string>>>;
+// For the string-append model: (the string of each state, the suffix of each opaque operation).
+using AppendStrings = std::optional<std::pair<std::vector<std::string>, std::vector<std::string>>>;
 
-// A model as the search asks it: written in Python, or of strings.
+// Builds the callbacks of a model, from Python functions or from the native string-append model.
 class Model {
  public:
-  Model(bool recurs, const nb::object& step, const nb::object& reaches, const TextsOfLetters& texts,
+  Model(bool recurs, const nb::object& step, const nb::object& reaches, const AppendStrings& texts,
         std::span<const int32_t> requires_)
-      : asks_(!step.is_none() || texts) {
-    if (texts) asked_ = texts_.emplace(texts->first, requires_, texts->second).asked();
-    asked_.recurs = recurs;
+      : has_callbacks_(!step.is_none() || texts) {
+    if (texts) callbacks_ = texts_.emplace(texts->first, requires_, texts->second).callbacks();
+    callbacks_.recurs = recurs;
     if (!step.is_none())
-      asked_.step = [step](int32_t state, int32_t operation) {
-        nb::gil_scoped_acquire python;
+      callbacks_.step = [step](int32_t state, int32_t operation) {
+        nb::gil_scoped_acquire gil;
         int32_t to = nb::cast<int32_t>(step(state, operation));
         if (to < -1) throw OutOfStates();
         return to;
       };
     if (!reaches.is_none())
-      asked_.reaches = [reaches](int32_t state, int32_t later) {
-        nb::gil_scoped_acquire python;
+      callbacks_.reaches = [reaches](int32_t state, int32_t later) {
+        nb::gil_scoped_acquire gil;
         return nb::cast<bool>(reaches(state, later));
       };
   }
   Model(const Model&) = delete;
 
-  Asked* asked() { return asks_ ? &asked_ : nullptr; }
+  ModelCallbacks* callbacks() { return has_callbacks_ ? &callbacks_ : nullptr; }
 
  private:
-  bool asks_;
-  std::optional<Texts> texts_;
-  Asked asked_;
+  bool has_callbacks_;
+  std::optional<StringAppendModel> texts_;
+  ModelCallbacks callbacks_;
 };
 
-void check_letters(const Columns& columns, const nb::object& step, const TextsOfLetters& texts) {
-  size_t letters = columns.requires_.size();
+void validate_ops(const Columns& columns, const nb::object& step, const AppendStrings& texts) {
+  size_t distinct_ops = columns.requires_.size();
   if (columns.states < 1) throw std::out_of_range("no initial state");
-  for (int32_t x : columns.letter)
-    if (x < 0 || x >= static_cast<int32_t>(letters))
+  for (int32_t x : columns.distinct_op)
+    if (x < 0 || x >= static_cast<int32_t>(distinct_ops))
       throw std::out_of_range("a letter out of range");
-  auto opaque_letters = texts ? static_cast<int64_t>(texts->second.size()) : int64_t{NEVER};
-  if (step.is_none() && !texts) opaque_letters = 0;
-  for (size_t i = 0; i < letters; i++)
-    if (!names_known_states(columns.requires_[i], columns.installs[i], columns.states,
-                            opaque_letters))
+  auto opaque_ops = texts ? static_cast<int64_t>(texts->second.size()) : int64_t{NEVER};
+  if (step.is_none() && !texts) opaque_ops = 0;
+  for (size_t i = 0; i < distinct_ops; i++)
+    if (!has_valid_states(columns.requires_[i], columns.installs[i], columns.states, opaque_ops))
       throw std::out_of_range("an operation names an unknown state");
   if (texts && texts->first.size() != static_cast<size_t>(columns.states))
     throw std::invalid_argument("the number of texts differs from that of states");
 }
 
 nb::tuple check(Column<int64_t> call, Column<int64_t> ret, std::optional<Column<int32_t>> key,
-                std::optional<Column<int32_t>> letter, Column<int32_t> requires_,
+                std::optional<Column<int32_t>> distinct_op, Column<int32_t> requires_,
                 Column<int32_t> installs, int32_t states, bool recurs, const nb::object& step,
-                const nb::object& reaches, const TextsOfLetters& texts, int64_t configurations,
-                int64_t bytes, const nb::object& over, bool zones, bool orders, int threads) {
+                const nb::object& reaches, const AppendStrings& texts, int64_t configurations,
+                int64_t bytes, const nb::object& exhausted, bool zones, bool orders, int threads) {
   size_t n = call.size();
   if (n >= NEVER / 2) throw std::invalid_argument("more than a billion operations");
-  size_t letters = letter ? requires_.size() : n;
-  Columns columns{rows(call, n),           rows(ret, n), {}, {}, rows(requires_, letters),
-                  rows(installs, letters), states};
+  size_t distinct_ops = distinct_op ? requires_.size() : n;
+  Columns columns{rows(call, n),
+                  rows(ret, n),
+                  {},
+                  {},
+                  rows(requires_, distinct_ops),
+                  rows(installs, distinct_ops),
+                  states};
   if (key) columns.key = rows(*key, n);
-  if (letter) columns.letter = rows(*letter, n);
+  if (distinct_op) columns.distinct_op = rows(*distinct_op, n);
   for (int32_t k : columns.key)
     if (k < 0 || k == INT32_MAX) throw std::out_of_range("a key out of range");
-  check_letters(columns, step, texts);
+  validate_ops(columns, step, texts);
   Model model(recurs, step, reaches, texts, columns.requires_);
   Poll poll = [&]() -> const char* {
-    nb::gil_scoped_acquire python;
+    nb::gil_scoped_acquire gil;
     if (PyErr_CheckSignals() != 0) throw nb::python_error();
-    if (over.is_none()) return nullptr;
-    nb::object what = over();
-    if (what.is_none()) return nullptr;
-    return nb::cast<std::string>(what) == "time" ? "time" : "memory";
+    if (exhausted.is_none()) return nullptr;
+    nb::object resource = exhausted();
+    if (resource.is_none()) return nullptr;
+    return nb::cast<std::string>(resource) == "time" ? "time" : "memory";
   };
   std::vector<Verdict> verdicts;
   size_t operations;
   {
     nb::gil_scoped_release released;
-    Keys keys(columns, model.asked(), {{configurations, bytes}, zones, orders, threads});
+    KeyChecker keys(columns, model.callbacks(), {{configurations, bytes}, zones, orders, threads});
     operations = keys.operations();
     verdicts = keys.check(poll);
   }
   return nb::make_tuple(operations, as_tuples(verdicts));
 }
 
-// `Subsets` with the model that it asks.
-class Few {
+// A `Subsets` together with the model whose callbacks it uses.
+class SubsetChecker {
  public:
-  Few(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> letter, Column<int32_t> requires_,
-      Column<int32_t> installs, int32_t states, bool recurs, const nb::object& step,
-      const nb::object& reaches, const TextsOfLetters& texts) {
-    size_t n = call.size(), letters = requires_.size();
-    Columns columns{
-        rows(call, n),           rows(ret, n), {}, rows(letter, n), rows(requires_, letters),
-        rows(installs, letters), states};
-    check_letters(columns, step, texts);
+  SubsetChecker(Column<int64_t> call, Column<int64_t> ret, Column<int32_t> distinct_op,
+                Column<int32_t> requires_, Column<int32_t> installs, int32_t states, bool recurs,
+                const nb::object& step, const nb::object& reaches, const AppendStrings& texts) {
+    size_t n = call.size(), distinct_ops = requires_.size();
+    Columns columns{rows(call, n),
+                    rows(ret, n),
+                    {},
+                    rows(distinct_op, n),
+                    rows(requires_, distinct_ops),
+                    rows(installs, distinct_ops),
+                    states};
+    validate_ops(columns, step, texts);
     model_ = std::make_unique<Model>(recurs, step, reaches, texts, columns.requires_);
-    subsets_ = std::make_unique<Subsets>(columns, model_->asked());
+    subsets_ = std::make_unique<Subsets>(columns, model_->callbacks());
   }
 
   nb::tuple check(Column<int32_t> chosen, Column<uint8_t> open, int64_t configurations,
                   int64_t bytes) {
-    auto some = rows(chosen, chosen.size());
-    for (int32_t row : some)
+    auto subset = rows(chosen, chosen.size());
+    for (int32_t row : subset)
       if (row < 0 || static_cast<size_t>(row) >= subsets_->size())
         throw std::out_of_range("a row out of range");
     Poll poll = []() -> const char* {
-      nb::gil_scoped_acquire python;
+      nb::gil_scoped_acquire gil;
       if (PyErr_CheckSignals() != 0) throw nb::python_error();
       return nullptr;
     };
     Verdict verdict;
     {
       nb::gil_scoped_release released;
-      verdict = subsets_->check(some, rows(open, some.size()), {configurations, bytes}, poll);
+      verdict = subsets_->check(subset, rows(open, subset.size()), {configurations, bytes}, poll);
     }
     return nb::make_tuple(verdict.valid, verdict.configurations);
   }
@@ -226,9 +240,9 @@ nb::list containers(int discipline, Column<int64_t> call, Column<int64_t> ret,
   return as_tuples(verdicts);
 }
 
-nb::tuple quantiles(std::vector<uint32_t>& took) {
-  return nb::make_tuple(took.size(), quantile_ms(took, 0.5), quantile_ms(took, 0.99),
-                        quantile_ms(took, 1));
+nb::tuple quantiles(std::vector<uint32_t>& latencies) {
+  return nb::make_tuple(latencies.size(), quantile_ms(latencies, 0.5), quantile_ms(latencies, 0.99),
+                        quantile_ms(latencies, 1));
 }
 
 nb::tuple load(const std::string& host, int port, int clients, double seconds, int read_percent,
@@ -239,7 +253,7 @@ nb::tuple load(const std::string& host, int port, int clients, double seconds, i
   {
     nb::gil_scoped_release released;
     auto check_signals = [] {
-      nb::gil_scoped_acquire python;
+      nb::gil_scoped_acquire gil;
       if (PyErr_CheckSignals() != 0) throw nb::python_error();
     };
     measured = LoadRun({host, port, clients, seconds, read_percent, value_bytes, keys, rate, seed},
@@ -258,30 +272,29 @@ nb::tuple load(const std::string& host, int port, int clients, double seconds, i
 NB_MODULE(_core, m) {
   bind_simulation(m);
   bind_front(m);
-  bind_links(m);
-  bind_transactions(m);
-  bind_scanned(m);
+  bind_proxy(m);
+  bind_isolation(m);
+  bind_formats(m);
   m.def("check", &check, nb::arg("call"), nb::arg("ret"), nb::arg("key").none(),
         nb::arg("letter").none(), nb::arg("requires"), nb::arg("installs"), nb::arg("states"),
         nb::arg("recurs"), nb::arg("step").none(), nb::arg("reaches").none(),
         nb::arg("texts").none(), nb::arg("configurations"), nb::arg("bytes"),
         nb::arg("over").none(), nb::arg("zones"), nb::arg("orders"), nb::arg("threads"),
-        "Decide every key. Returns (how many operations constrain the result, for each key (valid, "
-        "how, order, "
-        "configurations, bytes, stuck)).");
-  nb::class_<Few>(m, "Few", "The operations of one key, of which subsets are decided.")
+        "Check every key. Return (the number of operations that affect the result, a list of "
+        "(valid, how, order, configurations, bytes, stuck) by key).");
+  nb::class_<SubsetChecker>(m, "Few", "Checks subsets of the operations of one key.")
       .def(nb::init<Column<int64_t>, Column<int64_t>, Column<int32_t>, Column<int32_t>,
                     Column<int32_t>, int32_t, bool, const nb::object&, const nb::object&,
-                    const TextsOfLetters&>(),
+                    const AppendStrings&>(),
            nb::arg("call"), nb::arg("ret"), nb::arg("letter"), nb::arg("requires"),
            nb::arg("installs"), nb::arg("states"), nb::arg("recurs"), nb::arg("step").none(),
            nb::arg("reaches").none(), nb::arg("texts").none())
-      .def("check", &Few::check, nb::arg("rows"), nb::arg("open"), nb::arg("configurations"),
-           nb::arg("bytes"), "Decide some rows: (valid, configurations), as `check` returns them.");
+      .def("check", &SubsetChecker::check, nb::arg("rows"), nb::arg("open"),
+           nb::arg("configurations"), nb::arg("bytes"),
+           "Check the given rows. Return (valid, configurations), as `check` does.");
   m.def("containers", &containers, nb::arg("discipline"), nb::arg("call"), nb::arg("ret"),
         nb::arg("key").none(), nb::arg("kind"), nb::arg("value"), nb::arg("keys"),
-        "Decide every key of queues, stacks or priority queues; returns for each key what `check` "
-        "does.");
+        "Check queues, stacks or priority queues. Return a result per key, as `check` does.");
   m.def(
       "edn_lines",
       [](nb::bytes text) -> nb::object {
@@ -289,19 +302,19 @@ NB_MODULE(_core, m) {
         return lines ? nb::object(nb::bytes(lines->text().data(), lines->size())) : nb::none();
       },
       nb::arg("text"),
-      "Return the operations of a history in EDN as lines of JSON, or None if it has anything "
-      "unusual.");
-  m.def("letters", &letters, nb::arg("f"), nb::arg("shape"), nb::arg("a"), nb::arg("b"),
+      "Translate an EDN history to JSON Lines. Return None if it uses unsupported syntax.");
+  m.def("letters", &find_distinct_ops, nb::arg("f"), nb::arg("shape"), nb::arg("a"), nb::arg("b"),
         nb::arg("c"), nb::arg("ret"),
-        "Find distinct operations: (the letter of each row, the first row of each letter).");
+        "Number the distinct operations. Return (the id of each row, the first row with each id).");
   m.def("registers", &register_states, nb::arg("roles"), nb::arg("f"), nb::arg("shape"),
         nb::arg("a"), nb::arg("b"), nb::arg("c"), nb::arg("ret"), nb::arg("differed"),
         "Return (requires, installs) of each row of a register, or None if a value has another "
         "shape.");
   m.def(
-      "commands", [](nb::bytes data) { return Requests({data.c_str(), data.size()}).commands(); },
+      "commands",
+      [](nb::bytes data) { return RequestParser({data.c_str(), data.size()}).commands(); },
       nb::arg("data"),
-      "Split requests in RESP: (the whole commands at their head, where those end).");
+      "Parse RESP requests. Return (the leading complete commands, their end offset).");
   m.def(
       "load", &load, nb::arg("host"), nb::arg("port"), nb::arg("clients"), nb::arg("seconds"),
       nb::arg("read_percent"), nb::arg("value_bytes"), nb::arg("keys"), nb::arg("rate"),

@@ -1,5 +1,5 @@
 // The solver of choices agrees with trying them all, and a short cycle is one; run by test_core.py.
-#include "isolation/choices.hpp"
+#include "isolation/choice_solver.hpp"
 #include "isolation/cycles.hpp"
 
 #include <doctest/doctest.h>
@@ -16,7 +16,7 @@ struct Problem {
   std::vector<std::array<Option, 2>> choices;
 };
 
-Problem drawn(std::mt19937& random) {
+Problem random_problem(std::mt19937& random) {
   auto below = [&](int32_t n) { return static_cast<int32_t>(random() % n); };
   Problem found{2 + below(6), {}, {}};
   auto edge = [&] { return std::pair{below(found.nodes), below(found.nodes)}; };
@@ -46,20 +46,20 @@ TEST_CASE("choices are decided as by trying all") {
   std::mt19937 random(1);
   int possible = 0, impossible = 0;
   for (int round = 0; round < 5'000; round++) {
-    Problem problem = drawn(random);
+    Problem problem = random_problem(random);
     Digraph graph(problem.nodes, problem.known);
-    Topological order(problem.known, graph, 1, graph.sorted(1));
-    Choices choices(order);
-    auto found = Choices::Found::decided;
+    TopologicalOrder order(problem.known, graph, 1, graph.sorted(1));
+    ChoiceSolver choices(order);
+    auto found = ChoiceSolver::Result::decided;
     for (auto& [first, second] : problem.choices) {  // one after the other, as executions add them
       choices.add(first, second, random() % 2);
       found = choices.decide(1'000'000'000, [] {});
-      if (found == Choices::Found::impossible) break;
+      if (found == ChoiceSolver::Result::impossible) break;
     }
     bool any = false;
     for (unsigned taken = 0; taken < 1u << problem.choices.size(); taken++)
       any |= is_acyclic(problem, taken);
-    REQUIRE((found == Choices::Found::decided) == any);
+    REQUIRE((found == ChoiceSolver::Result::decided) == any);
     (any ? possible : impossible)++;
     if (!any) {
       Problem fewer{problem.nodes, problem.known, {}};
@@ -79,17 +79,17 @@ TEST_CASE("one of several options is taken, as by trying all") {
   std::mt19937 random(3);
   int possible = 0, impossible = 0;
   for (int round = 0; round < 5'000; round++) {
-    Problem problem = drawn(random);
+    Problem problem = random_problem(random);
     problem.choices.resize(std::min<size_t>(problem.choices.size(), 3));
     Digraph graph(problem.nodes, problem.known);
-    Topological order(problem.known, graph, 1, graph.sorted(1));
-    Choices choices(order);
+    TopologicalOrder order(problem.known, graph, 1, graph.sorted(1));
+    ChoiceSolver choices(order);
     for (auto& [first, second] : problem.choices) choices.add(first, second, random() % 2);
     auto found = choices.decide(1'000'000'000, [] {});
     std::vector<std::pair<size_t, size_t>> groups;  // of choices, of which one must be taken
-    for (int i = random() % 4; i > 0 && found == Choices::Found::decided; i--) {
+    for (int i = random() % 4; i > 0 && found == ChoiceSolver::Result::decided; i--) {
       std::vector<Option> options;
-      for (const auto& choice : drawn(random).choices)
+      for (const auto& choice : random_problem(random).choices)
         if (options.size() < 3) options.push_back(choice[0]);
       for (Option& option : options)
         for (auto& [from, to] : option.edges) from %= problem.nodes, to %= problem.nodes;
@@ -101,14 +101,14 @@ TEST_CASE("one of several options is taken, as by trying all") {
     }
     bool any = false;
     for (unsigned taken = 0; taken < 1u << problem.choices.size(); taken++) {
-      bool right = is_acyclic(problem, taken);
+      bool is_valid = is_acyclic(problem, taken);
       for (auto [begin, end] : groups) {
-        unsigned its = ((1u << end) - 1) & ~((1u << begin) - 1);
-        right &= (~taken & its) != 0;  // a bit says that the option which adds nothing is taken
+        unsigned mask = ((1u << end) - 1) & ~((1u << begin) - 1);
+        is_valid &= (~taken & mask) != 0;  // a bit says that the option which adds nothing is taken
       }
-      any |= right;
+      any |= is_valid;
     }
-    REQUIRE((found == Choices::Found::decided) == any);
+    REQUIRE((found == ChoiceSolver::Result::decided) == any);
     (any ? possible : impossible)++;
   }
   CHECK(possible > 500);
@@ -134,8 +134,8 @@ TEST_CASE("a short cycle is one, and is found where there is any") {
       cyclic += !is_sorted;
       for (size_t i = 0; i < cycle.size(); i++) {
         bool follows = false;
-        graph.each(cycle[i], [&](int32_t to, uint8_t its) {
-          follows |= to == cycle[(i + 1) % cycle.size()] && (its & kinds);
+        graph.each(cycle[i], [&](int32_t to, uint8_t mask) {
+          follows |= to == cycle[(i + 1) % cycle.size()] && (mask & kinds);
         });
         REQUIRE(follows);
       }

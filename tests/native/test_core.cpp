@@ -6,8 +6,8 @@
 #include <set>
 
 #include "linearizability/containers.hpp"
-#include "linearizability/keys.hpp"
-#include "linearizability/letters.hpp"
+#include "linearizability/encoding.hpp"
+#include "linearizability/key_checker.hpp"
 
 using namespace harness;
 
@@ -16,8 +16,8 @@ namespace {
 constexpr int64_t UNKNOWN = INT64_MAX;  // the return of an operation of unknown outcome
 
 // Random intervals of `n` operations; one in eight never returns.
-void draw_times(std::mt19937& rng, size_t n, std::vector<int64_t>& call,
-                std::vector<int64_t>& ret) {
+void random_times(std::mt19937& rng, size_t n, std::vector<int64_t>& call,
+                  std::vector<int64_t>& ret) {
   for (size_t i = 0; i < n; i++) {
     call.push_back(static_cast<int64_t>(rng() % (2 * n)));
     ret.push_back(rng() % 8 == 0 ? UNKNOWN : call.back() + 1 + static_cast<int64_t>(rng() % n));
@@ -31,27 +31,27 @@ struct Registers {
 };
 
 // Reads, writes and compare-and-sets of one register.
-Registers draw_registers(std::mt19937& rng, size_t n, int32_t states) {
-  Registers drawn{{}, {}, {}, {}, states};
-  draw_times(rng, n, drawn.call, drawn.ret);
+Registers random_registers(std::mt19937& rng, size_t n, int32_t states) {
+  Registers history{{}, {}, {}, {}, states};
+  random_times(rng, n, history.call, history.ret);
   for (size_t i = 0; i < n; i++) {
     auto state = static_cast<int32_t>(rng() % static_cast<uint32_t>(states));
     auto other = static_cast<int32_t>(rng() % static_cast<uint32_t>(states));
     switch (rng() % 4) {
       case 0:
-        drawn.requires_.push_back(ANY), drawn.installs.push_back(state);
+        history.requires_.push_back(ANY), history.installs.push_back(state);
         break;
       case 1:
-        drawn.requires_.push_back(other), drawn.installs.push_back(state);
+        history.requires_.push_back(other), history.installs.push_back(state);
         break;
       case 2:
-        drawn.requires_.push_back(all_but(state)), drawn.installs.push_back(KEEP);
+        history.requires_.push_back(all_but(state)), history.installs.push_back(KEEP);
         break;
       default:
-        drawn.requires_.push_back(state), drawn.installs.push_back(KEEP);
+        history.requires_.push_back(state), history.installs.push_back(KEEP);
     }
   }
-  return drawn;
+  return history;
 }
 
 // Whether the operations that are not in `done` can be ordered from a state; tries every order.
@@ -85,7 +85,7 @@ bool linearizable(const Registers& r) {
 std::vector<Verdict> decide(const Registers& r, const std::vector<int32_t>& key, bool zones,
                             int threads) {
   Columns columns{r.call, r.ret, key, {}, r.requires_, r.installs, r.states};
-  Keys keys(columns, nullptr, {{1'000'000, 1 << 30}, zones, true, threads});
+  KeyChecker keys(columns, nullptr, {{1'000'000, 1 << 30}, zones, true, threads});
   return keys.check([]() -> const char* { return nullptr; });
 }
 
@@ -107,7 +107,7 @@ TEST_CASE("ranks keep the order of times, dense or not") {
   for (uint32_t seed = 0; seed < 50; seed++) {
     std::mt19937 rng(seed);
     std::vector<int64_t> call, ret;
-    draw_times(rng, 30, call, ret);
+    random_times(rng, 30, call, ret);
     if (seed % 2)
       for (size_t i = 0; i < call.size(); i++)
         call[i] *= 1'000'003, ret[i] *= ret[i] == UNKNOWN ? 1 : 1'000'003;
@@ -144,7 +144,7 @@ TEST_CASE("an operation is legal in the state that it requires, in any, or in al
 }
 
 TEST_CASE("states of a partition are dense, and begin anew with the next") {
-  States states;
+  StateMap states;
   for (int round = 0; round < 3; round++) {
     states.begin();
     CHECK(states.of(0) == 0);
@@ -189,12 +189,12 @@ TEST_CASE("a register is decided as by trying every order") {
   int valid = 0, invalid = 0;
   for (uint32_t seed = 0; seed < 1500; seed++) {
     std::mt19937 rng(seed);
-    Registers drawn = draw_registers(rng, 3 + seed % 6, 2 + static_cast<int32_t>(seed % 3));
-    bool expected = linearizable(drawn);
+    Registers history = random_registers(rng, 3 + seed % 6, 2 + static_cast<int32_t>(seed % 3));
+    bool expected = linearizable(history);
     for (bool zones : {false, true}) {
       CAPTURE(seed);
       CAPTURE(zones);
-      Verdict verdict = decide(drawn, {}, zones, 1)[0];
+      Verdict verdict = decide(history, {}, zones, 1)[0];
       REQUIRE(verdict.valid == (expected ? 1 : 0));
     }
     (expected ? valid : invalid)++;
@@ -209,7 +209,7 @@ TEST_CASE("keys are decided by several threads as by one") {
   std::vector<int32_t> key;
   std::vector<int> expected;
   for (int32_t k = 0; k < 300; k++) {
-    Registers one = draw_registers(rng, 8, 3);
+    Registers one = random_registers(rng, 8, 3);
     expected.push_back(linearizable(one) ? 1 : 0);
     for (size_t i = 0; i < one.call.size(); i++) {
       all.call.push_back(one.call[i]);
@@ -228,13 +228,14 @@ TEST_CASE("keys are decided by several threads as by one") {
 
 TEST_CASE("a search ends at its budget, undecided") {
   std::mt19937 rng(3);
-  Registers drawn = draw_registers(rng, 24, 2);
-  for (int64_t& time : drawn.ret) time = 100;  // all overlap
-  for (int64_t& time : drawn.call) time = 0;
-  drawn.requires_.assign(24, 1), drawn.installs.assign(24, 1);  // nothing is legal first
-  drawn.requires_[0] = ANY, drawn.installs[0] = 0;
-  Columns columns{drawn.call, drawn.ret, {}, {}, drawn.requires_, drawn.installs, drawn.states};
-  Keys keys(columns, nullptr, {{1, 1 << 30}, false, false, 1});
+  Registers history = random_registers(rng, 24, 2);
+  for (int64_t& time : history.ret) time = 100;  // all overlap
+  for (int64_t& time : history.call) time = 0;
+  history.requires_.assign(24, 1), history.installs.assign(24, 1);  // nothing is legal first
+  history.requires_[0] = ANY, history.installs[0] = 0;
+  Columns columns{history.call,     history.ret,   {}, {}, history.requires_,
+                  history.installs, history.states};
+  KeyChecker keys(columns, nullptr, {{1, 1 << 30}, false, false, 1});
   CHECK(keys.check([]() -> const char* { return nullptr; })[0].valid != 1);
 }
 
@@ -245,7 +246,7 @@ TEST_CASE("containers are decided as by trying every order") {
       std::mt19937 rng(seed);
       size_t n = 3 + seed % 5;
       std::vector<int64_t> call, ret;
-      draw_times(rng, n, call, ret);
+      random_times(rng, n, call, ret);
       std::vector<int32_t> kind, value, key;
       int32_t inserted = 0;
       for (size_t i = 0; i < n; i++) {

@@ -22,7 +22,7 @@ std::string bulk(std::mt19937& rng, char kind = '$') {
 }
 
 // A reply or push message of RESP3, or of RESP2.
-std::string draw_reply(std::mt19937& rng, int depth = 0) {
+std::string random_reply(std::mt19937& rng, int depth = 0) {
   static const std::array<std::string, 12> LINES = {
       "+OK\r\n", "-ERR no\r\n", ":-12\r\n", "$-1\r\n", "*-1\r\n", "_\r\n",
       "#t\r\n",  ",1.5\r\n",    "(123\r\n", "*0\r\n",  "%0\r\n",  "~0\r\n"};
@@ -31,34 +31,34 @@ std::string draw_reply(std::mt19937& rng, int depth = 0) {
   if (kind < 4) return bulk(rng, "$=!"[rng() % 3]);
   size_t elements = 1 + rng() % 4;
   char aggregate = "*~>%|"[rng() % 5];
-  std::string made = aggregate + std::to_string(elements) + "\r\n";
+  std::string result = aggregate + std::to_string(elements) + "\r\n";
   if (aggregate == '%' || aggregate == '|') elements *= 2;
   if (aggregate == '|') elements++;
-  for (size_t i = 0; i < elements; i++) made += draw_reply(rng, depth + 1);
-  return made;
+  for (size_t i = 0; i < elements; i++) result += random_reply(rng, depth + 1);
+  return result;
 }
 
-std::string draw_request(std::mt19937& rng) {
+std::string random_request(std::mt19937& rng) {
   if (rng() % 8 == 0) return "PING  'a b'\r\n";
-  size_t words = 1 + rng() % 4;
-  std::string made = "*" + std::to_string(words) + "\r\n";
-  for (size_t i = 0; i < words; i++) made += bulk(rng);
-  return made;
+  size_t argc = 1 + rng() % 4;
+  std::string result = "*" + std::to_string(argc) + "\r\n";
+  for (size_t i = 0; i < argc; i++) result += bulk(rng);
+  return result;
 }
 
-// The whole frames of a stream that comes in random pieces.
-std::vector<std::string> split(std::mt19937& rng, Speaker speaker, const std::string& stream) {
-  Splitter splitter(speaker);
+// Splits a stream that arrives in random chunks into complete messages.
+std::vector<std::string> split(std::mt19937& rng, Sender sender, const std::string& stream) {
+  Splitter splitter(sender);
   std::vector<std::string> found(1);
   for (size_t from = 0; from < stream.size();) {
-    std::string piece = stream.substr(from, 1 + rng() % 30);
-    from += piece.size();
+    std::string chunk = stream.substr(from, 1 + rng() % 30);
+    from += chunk.size();
     for (size_t at = 0;;) {
       size_t begin = at;
-      Splitter::Found what = splitter.take(piece, at);
-      REQUIRE(what != Splitter::Found::BROKEN);
-      found.back() += piece.substr(begin, at - begin);
-      if (what == Splitter::Found::PART) break;
+      Splitter::Result what = splitter.take(chunk, at);
+      REQUIRE(what != Splitter::Result::BROKEN);
+      found.back() += chunk.substr(begin, at - begin);
+      if (what == Splitter::Result::PART) break;
       found.emplace_back();
     }
   }
@@ -71,14 +71,14 @@ std::vector<std::string> split(std::mt19937& rng, Speaker speaker, const std::st
 struct Ends {
   int client, server;
 
-  Ends(Traffic& traffic, size_t there, size_t back, const std::string& node = "") {
+  Ends(Traffic& traffic, size_t upstream, size_t back, const std::string& node = "") {
     int one[2], other[2];
     REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, one) == 0);
     REQUIRE(socketpair(AF_UNIX, SOCK_STREAM, 0, other) == 0);
     for (int fd : {one[1], other[1]}) fcntl(fd, F_SETFL, O_NONBLOCK);
     client = one[0];
     server = other[0];
-    traffic.connect(traffic.accept(one[1], there, back, node), other[1]);
+    traffic.connect(traffic.accept(one[1], upstream, back, node), other[1]);
   }
   Ends(const Ends&) = delete;
   ~Ends() {
@@ -106,42 +106,42 @@ std::string receive_all(int fd) {
 }
 
 std::string random_bytes(std::mt19937& rng, size_t size) {
-  std::string made(size, ' ');
-  for (char& c : made) c = static_cast<char>(rng());
-  return made;
+  std::string result(size, ' ');
+  for (char& c : result) c = static_cast<char>(rng());
+  return result;
 }
 
 }  // namespace
 
-TEST_CASE("frames end where they end, whatever pieces they come in") {
+TEST_CASE("message boundaries do not depend on chunking") {
   for (uint32_t seed = 0; seed < 300; seed++) {
     std::mt19937 rng(seed);
-    for (Speaker speaker : {Speaker::CLIENT, Speaker::SERVER}) {
+    for (Sender sender : {Sender::CLIENT, Sender::SERVER}) {
       std::vector<std::string> frames;
       std::string stream;
       for (int i = 0; i < 20; i++) {
-        frames.push_back(speaker == Speaker::CLIENT ? draw_request(rng) : draw_reply(rng));
+        frames.push_back(sender == Sender::CLIENT ? random_request(rng) : random_reply(rng));
         stream += frames.back();
       }
-      CHECK(split(rng, speaker, stream) == frames);
+      CHECK(split(rng, sender, stream) == frames);
     }
   }
 }
 
-TEST_CASE("what is no RESP is known as such") {
-  auto take = [](Speaker speaker, std::string_view said) {
+TEST_CASE("input that is not RESP is detected") {
+  auto take = [](Sender sender, std::string_view input) {
     size_t at = 0;
-    return Splitter(speaker).take(said, at);
+    return Splitter(sender).take(input, at);
   };
-  for (std::string_view said : {"\x16\x03\x01", "*1\r\n+a", "*x", "*1\r\n$-1\r\n", "*1\n", "*1\r2",
-                                "*1\r\r", "*1\r\n$4\nPING\n\n"})
-    CHECK(take(Speaker::CLIENT, said) == Splitter::Found::BROKEN);
-  CHECK(take(Speaker::SERVER, "HTTP/1.1") == Splitter::Found::BROKEN);
+  for (std::string_view input : {"\x16\x03\x01", "*1\r\n+a", "*x", "*1\r\n$-1\r\n", "*1\n", "*1\r2",
+                                 "*1\r\r", "*1\r\n$4\nPING\n\n"})
+    CHECK(take(Sender::CLIENT, input) == Splitter::Result::BROKEN);
+  CHECK(take(Sender::SERVER, "HTTP/1.1") == Splitter::Result::BROKEN);
 }
 
 TEST_CASE("damaged requests and replies do no harm") {
   const std::string none = "/dev/null";
-  Rename rename = [](const std::string&, const std::string& reply) { return reply; };
+  RewriteAddresses rename = [](const std::string&, const std::string& reply) { return reply; };
   const std::array<std::string, 8> HEADS = {"*1\n$4\nPING\n\n",
                                             "*2\r\n$4\r\nAUTH\r\n",
                                             "CONFIG GET *\r\n",
@@ -150,88 +150,88 @@ TEST_CASE("damaged requests and replies do no harm") {
                                             "\r\nrequirepass\r\n$18446744073709551615\r\n",
                                             "$25\r\n\r\nmasterauth\r\n$99999999\r\n",
                                             "'\\x"};
-  auto damaged = [&](std::mt19937& rng, Speaker speaker) {
-    std::string made;
+  auto damaged = [&](std::mt19937& rng, Sender sender) {
+    std::string result;
     for (int i = 0; i < 6; i++) {
-      if (rng() % 3 == 0) made += HEADS[rng() % HEADS.size()];
-      std::string frame = speaker == Speaker::CLIENT ? draw_request(rng) : draw_reply(rng);
+      if (rng() % 3 == 0) result += HEADS[rng() % HEADS.size()];
+      std::string frame = sender == Sender::CLIENT ? random_request(rng) : random_reply(rng);
       if (rng() % 4 == 0) frame.resize(rng() % frame.size());
       if (rng() % 4 == 0 && !frame.empty())
         frame[rng() % frame.size()] = "\r\n*$:0-9\0\xff"[rng() % 10];
-      made += frame;
+      result += frame;
     }
-    return made;
+    return result;
   };
   for (uint32_t seed = 0; seed < 500; seed++) {
     std::mt19937 rng(seed);
     Recorder recorder(open(none.c_str(), O_WRONLY));
-    Conversation conversation(recorder, "n1");
-    Naming naming(rename, "n1");
-    std::string asked = damaged(rng, Speaker::CLIENT), answered = damaged(rng, Speaker::SERVER);
-    for (const std::string& each : {asked, answered}) {
-      words_of(each);
-      name_of(each);
+    ConnectionRecorder connection(recorder, "n1");
+    AddressRewriter rewriter(rename, "n1");
+    std::string requests = damaged(rng, Sender::CLIENT), replies = damaged(rng, Sender::SERVER);
+    for (const std::string& each : {requests, replies}) {
+      args_of(each);
+      command_name(each);
       without_passwords(each);
     }
     std::string got;
-    for (size_t at = 0; at < std::max(asked.size(), answered.size()); at += 20) {
-      // Pieces of their own, so that a look beyond one is seen.
-      if (at < asked.size()) {
-        std::string piece = asked.substr(at, 20);
-        conversation.sent(piece);
-        naming.asked(piece);
+    for (size_t at = 0; at < std::max(requests.size(), replies.size()); at += 20) {
+      // Each chunk is a separate allocation, so that the sanitizer detects reads past its end.
+      if (at < requests.size()) {
+        std::string chunk = requests.substr(at, 20);
+        connection.sent(chunk);
+        rewriter.on_request(chunk);
       }
-      if (at < answered.size()) {
-        std::string piece = answered.substr(at, 20);
-        conversation.replied(piece);
-        got += naming.answered(piece);
-        conversation.heard(piece.size());
+      if (at < replies.size()) {
+        std::string chunk = replies.substr(at, 20);
+        connection.replied(chunk);
+        got += rewriter.on_reply(chunk);
+        connection.delivered(chunk.size());
       }
     }
-    conversation.end();
-    CHECK(answered.starts_with(got));
+    connection.end();
+    CHECK(replies.starts_with(got));
   }
 }
 
-TEST_CASE("replies that may name servers are renamed whole, and no others are touched") {
+TEST_CASE("only replies that may contain addresses are rewritten, each as a whole") {
   for (uint32_t seed = 0; seed < 300; seed++) {
     std::mt19937 rng(seed);
     size_t renamed = 0;
-    Rename rename = [&](const std::string& process, const std::string& reply) {
+    RewriteAddresses rename = [&](const std::string& process, const std::string& reply) {
       renamed++;
       return process + "(" + reply + ")";
     };
-    Naming naming(rename, "n1");
-    std::string asked, answered, expected, got;
+    AddressRewriter rewriter(rename, "n1");
+    std::string requests, replies, expected, got;
     size_t wanted = 0;
     for (int i = 0; i < 20; i++) {
       if (rng() % 6 == 0) {
-        asked += "\r\n";  // an empty line is not answered
+        requests += "\r\n";  // an empty line is not replied to
         continue;
       }
       bool names = rng() % 3 == 0;
-      asked += names ? "*2\r\n$7\r\nClUsTeR\r\n$5\r\nSLOTS\r\n" : "GET a\r\n";
+      requests += names ? "*2\r\n$7\r\nClUsTeR\r\n$5\r\nSLOTS\r\n" : "GET a\r\n";
       if (rng() % 5 == 0) {
-        answered += ">1\r\n+pushed\r\n";
+        replies += ">1\r\n+pushed\r\n";
         expected += ">1\r\n+pushed\r\n";
       }
-      std::string reply = draw_reply(rng);
-      while (reply[0] == '>') reply = draw_reply(rng);
+      std::string reply = random_reply(rng);
+      while (reply[0] == '>') reply = random_reply(rng);
       if (rng() % 5 == 0) reply = "-MOVED 1 a:1\r\n";
       bool held = names || reply[1] == 'M';
       wanted += held;
-      answered += reply;
+      replies += reply;
       expected += held ? "n1(" + reply + ")" : reply;
     }
     auto feed = [&](const std::string& stream, auto take) {
       for (size_t from = 0; from < stream.size();) {
-        std::string piece = stream.substr(from, 1 + rng() % 30);
-        from += piece.size();
-        take(piece);
+        std::string chunk = stream.substr(from, 1 + rng() % 30);
+        from += chunk.size();
+        take(chunk);
       }
     };
-    feed(asked, [&](const std::string& piece) { naming.asked(piece); });
-    feed(answered, [&](const std::string& piece) { got += naming.answered(piece); });
+    feed(requests, [&](const std::string& chunk) { rewriter.on_request(chunk); });
+    feed(replies, [&](const std::string& chunk) { got += rewriter.on_reply(chunk); });
     CHECK(got == expected);
     CHECK(renamed == wanted);
   }
@@ -241,28 +241,30 @@ TEST_CASE("faults lose and reorder nothing, and the ends arrive behind the bytes
   for (uint32_t seed = 0; seed < 12; seed++) {
     std::mt19937 rng(seed);
     Traffic traffic(seed);
-    size_t there = traffic.flow(), back = traffic.flow();
-    Ends ends(traffic, there, back);
-    std::string asked = random_bytes(rng, 1'000'000), answered = random_bytes(rng, 700'000), got[2];
-    std::thread threads[] = {std::thread([&] { send_all(ends.client, asked, std::mt19937(seed)); }),
-                             std::thread([&] { send_all(ends.server, answered, rng); }),
-                             std::thread([&] { got[0] = receive_all(ends.server); }),
-                             std::thread([&] { got[1] = receive_all(ends.client); })};
+    size_t upstream = traffic.flow(), back = traffic.flow();
+    Ends ends(traffic, upstream, back);
+    std::string requests = random_bytes(rng, 1'000'000), replies = random_bytes(rng, 700'000),
+                got[2];
+    std::thread threads[] = {
+        std::thread([&] { send_all(ends.client, requests, std::mt19937(seed)); }),
+        std::thread([&] { send_all(ends.server, replies, rng); }),
+        std::thread([&] { got[0] = receive_all(ends.server); }),
+        std::thread([&] { got[1] = receive_all(ends.client); })};
     for (int i = 0; i < 20; i++) {
       std::vector<size_t> cut;
-      for (size_t flow : {there, back}) {
+      for (size_t flow : {upstream, back}) {
         if (rng() % 3 == 0) cut.push_back(flow);
         traffic.shape(flow, rng() % 2 ? 0.002 : 0, rng() % 2 ? 0.002 : 0, rng() % 3 ? 0 : 50e6);
       }
       traffic.cut(cut);
       std::this_thread::sleep_for(std::chrono::milliseconds(rng() % 5));
     }
-    for (size_t flow : {there, back}) traffic.shape(flow, 0, 0, 0);
+    for (size_t flow : {upstream, back}) traffic.shape(flow, 0, 0, 0);
     traffic.cut({});
     for (std::thread& thread : threads) thread.join();
-    CHECK((got[0] == asked));
-    CHECK((got[1] == answered));
-    CHECK(std::get<0>(traffic.stats(there)) == 1'000'000);
+    CHECK((got[0] == requests));
+    CHECK((got[1] == replies));
+    CHECK(std::get<0>(traffic.stats(upstream)) == 1'000'000);
     CHECK(std::get<3>(traffic.stats(back)) == 0);
   }
 }
@@ -271,14 +273,14 @@ TEST_CASE("passwords are not recorded") {
   const std::string path = std::string(std::tmpnam(nullptr)) + ".bin";
   {
     Recorder recorder(open(path.c_str(), O_WRONLY | O_CREAT, 0600));
-    Conversation conversation(recorder, "n1");
-    conversation.sent(
+    ConnectionRecorder connection(recorder, "n1");
+    connection.sent(
         "AUTH secret\r\n\"\\x41uth\" 'me' secret\r\nhello 3 auth me secret setname x\r\n"
         "*4\r\n$6\r\nconfig\r\n$3\r\nSET\r\n$11\r\nRequirePass\r\n$6\r\nsecret\r\n"
         "ACL SETUSER me >secret\r\nMIGRATE h 1 k 0 1 AUTH2 me secret\r\n"
         "SENTINEL SET m auth-pass secret\r\nCONFIG GET *\r\nSET a shown\r\n");
-    conversation.replied("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
-    CHECK(recorder.heard.commands == 9);
+    connection.replied("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
+    CHECK(recorder.totals.commands == 9);
     CHECK(recorder.end() == 0);
   }
   std::ifstream file(path, std::ios::binary);

@@ -290,7 +290,7 @@ DECIDERS: Final[Sequence[Decider]] = (
     Decider(Placing, _by_remainder),
     Decider(Transactions, _by_remainder),
     # Every history: zones for registers whose values are written once (Gibbons & Korach 1997), else
-    # a depth-first search (Wing & Gong 1993), both in the core (native/linearizability/keys.hpp).
+    # a depth-first search (Wing & Gong 1993), both in native/linearizability/key_checker.hpp.
     Decider(object, _by_search, always=True),
 )
 

@@ -1,6 +1,9 @@
-// Translates a history in EDN to lines of JSON, one for each operation: the forms of the text, or
-// the elements of its only vector. It knows what histories mostly contain; for all else, and for
-// malformed text, it returns nothing, and the reader in Python takes over, which names the place.
+// Translates an EDN history to JSON Lines, with one line per operation. The operations are the
+// top-level forms, or the elements of a top-level vector.
+//
+// Only the subset of EDN that histories commonly use is supported. For anything else, including
+// malformed input, the result is nullopt. The Python reader then takes over and reports the
+// position of any error.
 #pragma once
 #include <algorithm>
 #include <array>
@@ -11,14 +14,14 @@
 #include <vector>
 
 #include "formats/json.hpp"
-#include "formats/written.hpp"
+#include "formats/text_buffer.hpp"
 
 namespace harness {
 
 class EdnToJson {
  public:
-  // Keywords have two quotes instead of a colon, so that the result is a little longer.
-  // `indices`: whether operations keep their `:index`.
+  // `indices`: whether to retain the `:index` of operations. The output is a little longer than the
+  // input, because the colon of a keyword becomes two quotes.
   explicit EdnToJson(std::string_view text, bool indices)
       : begin_(text.data()),
         end_(begin_ + text.size()),
@@ -27,17 +30,17 @@ class EdnToJson {
 
   bool left_out_index = false;
 
-  // `passed`: told how much of the text was read.
-  template <typename Passed>
-  std::optional<Written> lines(Passed passed) {
+  // `progress` is called with the number of bytes read so far.
+  template <typename Progress>
+  std::optional<TextBuffer> lines(Progress progress) {
     const char* at = begin_;
     while ((at = after_space(at)) != end_) {
-      passed(at - begin_);
+      progress(at - begin_);
       if (*at == '[' || *at == '(') {
         char closing = *at++ == '[' ? ']' : ')';
         while ((at = after_space(at)) != end_ && *at != closing) {
           if (!(at = line(at))) return std::nullopt;
-          passed(at - begin_);
+          progress(at - begin_);
         }
         if (at++ == end_) return std::nullopt;
       } else if (!(at = line(at))) {
@@ -48,13 +51,13 @@ class EdnToJson {
   }
 
  private:
-  static constexpr int DEPTH_MAX = 200;
-  static constexpr size_t DIGITS_MAX = 18;  // more may not fit into 64 bits
+  static constexpr int MAX_DEPTH = 200;
+  static constexpr size_t MAX_DIGITS = 18;  // more may not fit into 64 bits
   const char *begin_, *end_;
   bool indices_;
-  Written out_;
+  TextBuffer out_;
 
-  // Of characters. NAME: it may stand in a name, and in a string of JSON as it is.
+  // Character classes. NAME: allowed in a symbol, and needs no escape in a JSON string.
   enum Class : uint8_t { SPACE = 1, END = 2, NAME = 4, DIGIT = 8, LETTER = 16 };
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
@@ -65,10 +68,12 @@ class EdnToJson {
     for (unsigned char c : std::string_view(" ,\t\n\v\f\r")) found[c] = END | SPACE;
     return found;
   }();
-  static bool is_of(char c, Class its) { return CLASSES[static_cast<unsigned char>(c)] & its; }
+  static bool is_of(char c, Class char_class) {
+    return CLASSES[static_cast<unsigned char>(c)] & char_class;
+  }
 
-  const char* after(const char* at, Class its) const {
-    while (at != end_ && is_of(*at, its)) at++;
+  const char* after(const char* at, Class char_class) const {
+    while (at != end_ && is_of(*at, char_class)) at++;
     return at;
   }
   bool ends_token(const char* at) const { return at == end_ || is_of(*at, END); }
@@ -80,8 +85,8 @@ class EdnToJson {
 
   void copy(const char* from, const char* to) { out_.add({from, to}, end_ - from); }
 
-  // Each of the following translates what begins at a place, and returns where that ends; nothing
-  // if it can't.
+  // Each of the following functions translates the form that starts at `at`, and returns its end,
+  // or nullptr if the form is not supported.
 
   const char* line(const char* at) {
     size_t begin = out_.size();
@@ -95,7 +100,7 @@ class EdnToJson {
   }
 
   const char* other(const char* at, int depth) {
-    if (depth > DEPTH_MAX) return nullptr;
+    if (depth > MAX_DEPTH) return nullptr;
     switch (*at) {
       case '{':
         return map(at + 1, depth + 1);
@@ -139,7 +144,7 @@ class EdnToJson {
     return nullptr;
   }
 
-  // Pass `:index` and its number, if they come next.
+  // Skips `:index` and its number, if they come next.
   const char* after_index(const char* at) {
     constexpr std::string_view FIELD = ":index ";
     if (!std::string_view(at, end_).starts_with(FIELD)) return at;
@@ -149,7 +154,7 @@ class EdnToJson {
     return after_space(end);
   }
 
-  // A set, or a value with a tag, which is ignored.
+  // Translates a set, or a tagged value without its tag.
   const char* tagged(const char* at, int depth) {
     if (at != end_ && *at == '{') return set(at + 1, depth);
     if (at == end_ || !is_of(*at, LETTER)) return nullptr;
@@ -158,14 +163,14 @@ class EdnToJson {
     return *at == '#' ? other(at, depth) : value(at, depth - 1);
   }
 
-  // The elements are put in one order, so that equal sets are equal lists.
+  // Sorts the elements, so that equal sets become equal lists.
   const char* set(const char* at, int depth) {
     size_t begin = out_.size();
     std::vector<std::string> elements;
     while ((at = after_space(at)) != end_ && *at != '}') {
       if (!(at = value(at, depth))) return nullptr;
       elements.emplace_back(out_.text().substr(begin));
-      out_.cut(begin);
+      out_.truncate(begin);
     }
     if (at == end_) return nullptr;
     std::sort(elements.begin(), elements.end(), [](const auto& a, const auto& b) {
@@ -202,7 +207,7 @@ class EdnToJson {
   const char* number(const char* at) {
     const char *digits = at + (*at == '-'), *end = after(digits, DIGIT);
     if (end == digits || !ends_token(end)) return nullptr;
-    if (static_cast<size_t>(end - at) > DIGITS_MAX || (*digits == '0' && end > digits + 1))
+    if (static_cast<size_t>(end - at) > MAX_DIGITS || (*digits == '0' && end > digits + 1))
       return nullptr;
     copy(at, end);
     return end;

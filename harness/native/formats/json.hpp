@@ -1,7 +1,8 @@
-// Walks through the text of JSON values without making objects of them.
+// A JSON scanner that returns views into the text and allocates nothing.
 //
-// It knows what histories mostly contain. For all else, and for malformed text, it says so, and the
-// reader in Python takes over, which names the place.
+// It supports only the subset of JSON that histories commonly use. For anything else, including
+// malformed input, it throws `UnsupportedInput`. The Python reader then takes over and reports the
+// position of any error.
 #pragma once
 #include <algorithm>
 #include <array>
@@ -13,20 +14,21 @@
 
 namespace harness {
 
-// Something that this reader leaves to the one in Python.
-struct Unusual : std::runtime_error {
-  Unusual() : std::runtime_error("an unusual history") {}
+// Thrown for input that only the Python reader can handle. Python sees it as `_core.Unusual`.
+struct UnsupportedInput : std::runtime_error {
+  UnsupportedInput() : std::runtime_error("an unusual history") {}
 };
 
-// Whether a text is a word; the compiler compares it as a number.
+// Compares `text` with a literal. The length is a constant, so this compiles to integer
+// comparisons.
 template <size_t N>
-bool is(std::string_view text, const char (&word)[N]) {
-  return text.size() == N - 1 && !__builtin_memcmp(text.data(), word, N - 1);
+bool is(std::string_view text, const char (&literal)[N]) {
+  return text.size() == N - 1 && !__builtin_memcmp(text.data(), literal, N - 1);
 }
 
-class Json {
+class JsonScanner {
  public:
-  explicit Json(std::string_view text) : at_(text.data()), end_(text.data() + text.size()) {}
+  explicit JsonScanner(std::string_view text) : at_(text.data()), end_(text.data() + text.size()) {}
 
   bool is_done() const { return at_ == end_; }
   char peek() const { return at_ < end_ ? *at_ : '\0'; }
@@ -38,77 +40,77 @@ class Json {
       at_++;
   }
 
-  // Pass a character, if it comes next.
-  bool pass(char c) {
+  // Consumes `c` if it is the next character after any whitespace. Returns whether it was.
+  bool consume(char c) {
     if (peek() != c) skip_space();
     if (at_ == end_ || *at_ != c) return false;
     at_++;
     return true;
   }
 
-  // Pass a text, if it comes next as it stands; the compiler compares it as numbers.
+  // Consumes `text` if it comes next exactly. This compiles to integer comparisons.
   template <size_t N>
-  bool pass(const char (&text)[N]) {
+  bool consume(const char (&text)[N]) {
     if (static_cast<size_t>(end_ - at_) < N - 1 || __builtin_memcmp(at_, text, N - 1)) return false;
     at_ += N - 1;
     return true;
   }
 
-  // Pass a string; return what is between its quotes.
+  // Consumes a string, and returns the raw text between its quotes.
   std::string_view string() {
-    if (!pass('"')) throw Unusual();
+    if (!consume('"')) throw UnsupportedInput();
     const char* begin = at_;
     while (true) {
       while (at_ < end_ && is_plain(*at_)) at_++;
-      if (at_ == end_) throw Unusual();
+      if (at_ == end_) throw UnsupportedInput();
       if (*at_ == '"') break;
-      *at_ == '\\' ? escape() : letter();
+      *at_ == '\\' ? escape() : utf8_character();
     }
     return {begin, static_cast<size_t>(at_++ - begin)};
   }
 
-  // Pass a list that was passed before, as part of another value; return its text.
+  // Consumes a list that was already validated as part of an enclosing value, and returns its text.
   std::string_view known_list() {
     skip_space();
     const char* begin = at_;
     auto* end = static_cast<const char*>(std::memchr(at_, ']', end_ - at_));
-    if (!end) throw Unusual();
+    if (!end) throw UnsupportedInput();
     size_t size = end - begin;
     if (std::memchr(begin, '"', size) || std::memchr(begin + 1, '[', size - 1)) return value();
     at_ = end + 1;
     return {begin, size + 1};
   }
 
-  // Pass a value; return its text.
+  // Consumes a value, and returns its text.
   std::string_view value() {
     skip_space();
     const char* begin = at_;
     if (const char* after = peek() == '[' ? plain_list(at_) : plain(at_))
       at_ = after;
     else
-      pass_value(0);
+      skip_value(0);
     return {begin, static_cast<size_t>(at_ - begin)};
   }
 
-  // Pass a whole number that is not negative, as most values are; return -1 for all else, which is
-  // not passed.
+  // Consumes and returns a non-negative integer, the most common kind of value. For anything else,
+  // returns -1 and consumes only whitespace.
   int64_t natural() {
     skip_space();
     const char* at = at_;
     int64_t found = 0;
-    while (at < end_ && *at >= '0' && *at <= '9' && at - at_ < DIGITS_MAX)
+    while (at < end_ && *at >= '0' && *at <= '9' && at - at_ < MAX_DIGITS)
       found = 10 * found + (*at++ - '0');
     bool is_number = at > at_ && (*at_ != '0' || at - at_ == 1);
-    if (!is_number || at == end_ || !ends(*at)) return -1;
+    if (!is_number || at == end_ || !is_delimiter(*at)) return -1;
     at_ = at;
     return found;
   }
 
  private:
-  static constexpr int DEPTH_MAX = 200, DIGITS_MAX = 18;
+  static constexpr int MAX_DEPTH = 200, MAX_DIGITS = 18;
   const char *at_, *end_;
 
-  enum Class : uint8_t { PLAIN = 1, END = 2 };  // of characters: in a string, behind a word
+  enum Class : uint8_t { PLAIN = 1, END = 2 };  // needs no check in a string; may follow a literal
   static constexpr std::array<uint8_t, 256> CLASSES = [] {
     std::array<uint8_t, 256> found{};
     for (int c = 0x20; c < 0x7f; c++) found[c] = c == '"' || c == '\\' ? 0 : PLAIN;
@@ -116,18 +118,18 @@ class Json {
     return found;
   }();
   static bool is_plain(char c) { return CLASSES[static_cast<unsigned char>(c)] & PLAIN; }
-  static bool ends(char c) { return CLASSES[static_cast<unsigned char>(c)] & END; }
+  static bool is_delimiter(char c) { return CLASSES[static_cast<unsigned char>(c)] & END; }
 
-  // Return where a whole number ends, or nothing if it is none, or may not fit into 64 bits.
+  // Returns the end of an unsigned integer, or nullptr if there is none or it may overflow 64 bits.
   const char* digits(const char* at) const {
     const char* begin = at;
     while (at < end_ && *at >= '0' && *at <= '9') at++;
-    return at == begin || at - begin > DIGITS_MAX || (*begin == '0' && at - begin > 1) ? nullptr
+    return at == begin || at - begin > MAX_DIGITS || (*begin == '0' && at - begin > 1) ? nullptr
                                                                                        : at;
   }
 
-  // Return where a value ends, if it is of the usual kind: a number that is not negative, null, or
-  // a word. Else nothing.
+  // Returns the end of a plain value: a non-negative integer, null, or an ASCII string without
+  // escapes. Returns nullptr for anything else.
   const char* plain(const char* at) const {
     if (at == end_) return nullptr;
     if (*at == '"') {
@@ -136,13 +138,13 @@ class Json {
       return at < end_ && *at == '"' ? at + 1 : nullptr;
     }
     if (*at == 'n')
-      return end_ - at > 4 && !std::memcmp(at, "null", 4) && ends(at[4]) ? at + 4 : nullptr;
-    return (at = digits(at)) && (at == end_ || ends(*at)) ? at : nullptr;
+      return end_ - at > 4 && !std::memcmp(at, "null", 4) && is_delimiter(at[4]) ? at + 4 : nullptr;
+    return (at = digits(at)) && (at == end_ || is_delimiter(*at)) ? at : nullptr;
   }
 
-  // The same for lists of such values and lists, without spaces.
+  // Like `plain`, for nested lists of plain values without whitespace.
   const char* plain_list(const char* at) const {
-    for (int depth = 0; at < end_ && depth < DEPTH_MAX;) {  // a value begins
+    for (int depth = 0; at < end_ && depth < MAX_DEPTH;) {  // at the start of a value
       if (*at == '[') {
         depth++;
         if (++at == end_) break;
@@ -158,17 +160,17 @@ class Json {
     return nullptr;
   }
 
-  // Skip numbers with a comma behind each, eight characters at once: most long lists have nothing
-  // else. Stops before a number that begins with zero, or is long.
+  // Skips comma-terminated integers eight bytes at a time (SWAR), since most long lists contain
+  // nothing else. Stops before a number that starts with zero or is long.
   const char* skip_numbers(const char* at) const {
     constexpr uint64_t ONES = 0x0101010101010101, HIGH = 0x80 * ONES;
     if constexpr (std::endian::native != std::endian::little) return at;
-    const char* next = at;         // the number that comes next
-    uint64_t comma_before = 0x80;  // a number begins with the first character
+    const char* next = at;         // the start of the next number
+    uint64_t comma_before = 0x80;  // the first byte starts a number
     for (; end_ - at >= 8; at += 8) {
       uint64_t text;
       std::memcpy(&text, at, 8);
-      auto at_least = [&](uint64_t c) { return (text + (0x80 - c) * ONES) & HIGH; };  // of ASCII
+      auto at_least = [&](uint64_t c) { return (text + (0x80 - c) * ONES) & HIGH; };  // ASCII only
       uint64_t commas = at_least(',') & ~at_least(',' + 1);
       uint64_t digits = at_least('0') & ~at_least('9' + 1), zeros = digits & ~at_least('1');
       uint64_t begins = commas << 8 | comma_before;
@@ -179,34 +181,35 @@ class Json {
     return next;
   }
 
-  void pass_value(int depth) {
+  void skip_value(int depth) {
     skip_space();
-    if (at_ == end_ || depth > DEPTH_MAX) throw Unusual();
+    if (at_ == end_ || depth > MAX_DEPTH) throw UnsupportedInput();
     if (*at_ == '"') return void(string());
-    if (*at_ != '[' && *at_ != '{') return word();
+    if (*at_ != '[' && *at_ != '{') return literal();
     bool is_list = *at_++ == '[';
     char closing = is_list ? ']' : '}';
-    if (pass(closing)) return;
+    if (consume(closing)) return;
     do {
       if (!is_list) {
         skip_space();
         string();
-        if (!pass(':')) throw Unusual();
+        if (!consume(':')) throw UnsupportedInput();
       }
-      pass_value(depth + 1);
-    } while (pass(','));
-    if (!pass(closing)) throw Unusual();
+      skip_value(depth + 1);
+    } while (consume(','));
+    if (!consume(closing)) throw UnsupportedInput();
   }
 
-  // Escapes that are the only way to write a character: texts that differ are different.
+  // Accepts only a few escapes, so that each character has one spelling and strings can be compared
+  // as raw text.
   void escape() {
     if (end_ - at_ < 2 || std::string_view("\"\\nrt").find(at_[1]) == std::string_view::npos)
-      throw Unusual();
+      throw UnsupportedInput();
     at_ += 2;
   }
 
-  // Pass a letter beyond ASCII, in UTF-8.
-  void letter() {
+  // Consumes and validates a multi-byte UTF-8 character.
+  void utf8_character() {
     auto byte = [&](int i) -> uint32_t {
       return end_ - at_ > i ? static_cast<unsigned char>(at_[i]) : 0;
     };
@@ -214,26 +217,27 @@ class Json {
     int more = first >= 0xf0 ? 3 : first >= 0xe0 ? 2 : 1;
     uint32_t code = first & (0x3f >> more);
     for (int i = 1; i <= more; i++) {
-      if ((byte(i) & 0xc0) != 0x80) throw Unusual();
+      if ((byte(i) & 0xc0) != 0x80) throw UnsupportedInput();
       code = code << 6 | (byte(i) & 0x3f);
     }
-    constexpr uint32_t LEAST[] = {0, 0x80, 0x800, 0x10000};
+    constexpr uint32_t MIN_CODE_POINT[] = {0, 0x80, 0x800, 0x10000};
     bool is_surrogate = code >= 0xd800 && code < 0xe000;
-    if (first < 0xc2 || first > 0xf4 || code < LEAST[more] || code > 0x10ffff || is_surrogate)
-      throw Unusual();
+    if (first < 0xc2 || first > 0xf4 || code < MIN_CODE_POINT[more] || code > 0x10ffff ||
+        is_surrogate)
+      throw UnsupportedInput();
     at_ += more + 1;
   }
 
-  // Pass a whole number, null, true or false.
-  void word() {
+  // Consumes an integer, null, true or false.
+  void literal() {
     const char* begin = at_;
     if (*at_ == '-') at_++;
     const char* digits = at_;
     while (at_ < end_ && *at_ >= '0' && *at_ <= '9') at_++;
     if (at_ > digits) {
       bool is_number = at_ - digits <= 18 && (*digits != '0' || at_ - digits == 1);
-      if (!is_number || (at_ < end_ && !ends(*at_)) || (*begin == '-' && *digits == '0'))
-        throw Unusual();
+      if (!is_number || (at_ < end_ && !is_delimiter(*at_)) || (*begin == '-' && *digits == '0'))
+        throw UnsupportedInput();
       return;
     }
     size_t left = end_ - at_;
@@ -241,9 +245,9 @@ class Json {
     std::string_view text(at_, std::min(left, length));
     if (begin == at_ && (is(text, "null") || is(text, "true") || is(text, "false"))) {
       at_ += length;
-      if (at_ == end_ || ends(*at_)) return;
+      if (at_ == end_ || is_delimiter(*at_)) return;
     }
-    throw Unusual();
+    throw UnsupportedInput();
   }
 };
 

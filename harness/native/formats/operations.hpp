@@ -1,5 +1,5 @@
-// The operations in the text of a history: who invoked what, how it ended, and where their values
-// stand. Values are not read here: who asks reads those that it needs.
+// Scans the text of a history and pairs invocations with their completions. Values stay unparsed
+// views into the text, so each consumer parses only what it needs.
 #pragma once
 #include <algorithm>
 #include <string>
@@ -11,57 +11,60 @@
 
 namespace harness {
 
-enum class Ended : uint8_t { ok, fail, info };  // info: nobody knows whether it happened
+enum class Ended : uint8_t { ok, fail, info };  // info: the outcome is unknown
 
 struct Operation {
-  std::string_view asked, answered;  // values, "null" where there is none
-  int64_t call, ret = -1;            // positions in the history; ret is -1 if it never ended
-  size_t line, end_line = 0;         // where its events begin in the text
-  int32_t process, f;                // numbers of names
+  std::string_view invoked, completed;  // the JSON values; "null" if absent
+  int64_t call, ret = -1;     // positions in the history; `ret` is -1 if it never completed
+  size_t line, end_line = 0;  // the byte offsets of its two events
+  int32_t process, f;         // ids of the process and the function name
   Ended ended = Ended::info;
-  bool elsewhere;  // meant for a certain node, or answered by a replica
-  bool left_out = false;
+  bool elsewhere;  // addressed to a specific node, or served by a replica
+  bool dropped = false;
 
-  // What it did, as far as it is known.
-  std::string_view value() const { return ended == Ended::ok ? answered : asked; }
+  // Returns the completion's value if the operation succeeded, and otherwise the invocation's.
+  std::string_view value() const { return ended == Ended::ok ? completed : invoked; }
 };
 
-// `own`: the history was written by the harness, with indices. `drops_nil`: reads that returned nil
-// are left out, as in Knossos. `keyed`: values are [key, value].
+// How to interpret a history:
+// - `own`: the harness wrote it, so its events have indexes.
+// - `drops_nil`: reads that returned nil are dropped, as in Knossos.
+// - `keyed`: values are [key, value] pairs.
 struct Dialect {
   bool own, drops_nil, keyed;
 };
 
 class Operations {
  public:
-  std::vector<Operation> all;      // of clients, in the order of their invocations
-  std::vector<std::string> names;  // of kinds of operations
+  std::vector<Operation> all;      // client operations, in invocation order
+  std::vector<std::string> names;  // function names, by id
   bool timed = false;              // whether events have times
   bool sorted = false;             // whether the times contradicted the line order
-  size_t nil_reads = 0;            // reads that returned nil and were left out
+  size_t nil_reads = 0;            // reads that returned nil and were dropped
 
-  // `passed`: told how much of the text was read. Throws `Unusual`.
-  template <typename Passed>
-  Operations(std::string_view text, Dialect dialect, Passed passed) : text_(text), how_(dialect) {
-    all.reserve(text.size() / LINES_MIN);  // pages that are not used cost nothing
+  // `progress` is called with the number of bytes read so far. Throws `UnsupportedInput`.
+  template <typename Progress>
+  Operations(std::string_view text, Dialect dialect, Progress progress)
+      : text_(text), dialect_(dialect) {
+    all.reserve(text.size() / TYPICAL_OPERATION_BYTES);  // untouched pages cost no memory
     for_each_event([&](const Event& event, size_t line) {
       bool is_nemesis = is(event.process, "\"nemesis\"");
-      if (how_.own || !is_nemesis) pass_time(event);
+      if (dialect_.own || !is_nemesis) track_time(event);
       if (!is_nemesis) note_fields(event);
       if (!sorted) add(event, line);
-      passed(line);
+      progress(line);
     });
     if (sorted) add_by_time();
     timed = last_time_ > 0;
-    if (nil_reads) leave_out();
+    if (nil_reads) drop_nil_reads();
   }
 
-  // Return the names of the fields that the events of clients have.
+  // Returns the names of the fields that occur in client events.
   std::vector<std::string> fields() const {
     std::vector<std::string> found;
-    for (size_t i = 0; i < std::size(USUAL); i++)
-      if (usual_ >> i & 1) found.emplace_back(USUAL[i]);
-    for (std::string_view name : others_)
+    for (size_t i = 0; i < std::size(STANDARD_FIELDS); i++)
+      if (standard_fields_ >> i & 1) found.emplace_back(STANDARD_FIELDS[i]);
+    for (std::string_view name : extra_fields_)
       if (std::find(found.begin(), found.end(), name) == found.end()) found.emplace_back(name);
     return found;
   }
@@ -72,28 +75,29 @@ class Operations {
     Type type = Type::none;
     std::string_view process, f, value = "null", node = "null", role;
     int64_t index = -1, time = 0;
-    unsigned usual = TYPE | PROCESS | F;  // which of the usual fields it has
+    unsigned standard_fields = TYPE | PROCESS | F;  // a bit set of the fields present
   };
   enum : unsigned { INDEX = 1, TIME = 2, TYPE = 4, PROCESS = 8, F = 16, VALUE = 32 };
-  static constexpr std::string_view USUAL[] = {"index", "time", "type", "process", "f", "value"};
-  static constexpr size_t LINES_MIN = 100;  // bytes of two usual events
-  static constexpr size_t KINDS_MAX = 100;  // which are looked for one by one
+  static constexpr std::string_view STANDARD_FIELDS[] = {"index",   "time", "type",
+                                                         "process", "f",    "value"};
+  static constexpr size_t TYPICAL_OPERATION_BYTES = 100;  // both of its events
+  static constexpr size_t MAX_NAMES = 100;                // names are looked up by linear search
 
   std::string_view text_;
-  Dialect how_;
-  std::unordered_map<std::string_view, int32_t> processes_;  // numbers of those with other names
-  std::vector<int32_t> by_number_;                           // of those whose name is short
-  std::vector<int32_t> open_;                                // by process: its operation, or -1
+  Dialect dialect_;
+  std::unordered_map<std::string_view, int32_t> processes_;  // process name -> id
+  std::vector<int32_t> by_number_;                           // the same, for small integer names
+  std::vector<int32_t> in_flight_;                           // by process: its operation, or -1
   int64_t events_ = 0, last_index_ = -1;
   int64_t last_time_ = 0;
   bool lacks_a_time_ = false;
-  unsigned usual_ = 0;
-  std::vector<std::string_view> others_, others_of_event_;  // names of the other fields
+  unsigned standard_fields_ = 0;
+  std::vector<std::string_view> extra_fields_, extra_fields_of_event_;
 
   template <typename Take>
   void for_each_event(Take take) {
-    Json json(text_);
-    bool is_list = json.pass('[');
+    JsonScanner json(text_);
+    bool is_list = json.consume('[');
     json.skip_space();
     bool more = !json.is_done() && json.peek() != ']';
     while (more) {
@@ -101,48 +105,48 @@ class Operations {
       size_t line = json.position() - text_.data();
       take(event(json), line);
       json.skip_space();
-      more = is_list ? json.pass(',') : !json.is_done();
+      more = is_list ? json.consume(',') : !json.is_done();
     }
-    if (is_list && !json.pass(']')) throw Unusual();
+    if (is_list && !json.consume(']')) throw UnsupportedInput();
     json.skip_space();
-    if (!json.is_done()) throw Unusual();
+    if (!json.is_done()) throw UnsupportedInput();
   }
 
-  // Start over, and add the events in the order of their times, as `harness.formats.events` does.
-  // The threads of older Jepsen tests often log events a few microseconds out of order.
+  // Starts over and adds the events in time order, as `harness.formats.events` does. The threads of
+  // older Jepsen tests often log events a few microseconds out of order.
   void add_by_time() {
-    if (lacks_a_time_) throw Unusual();
-    struct Place {
+    if (lacks_a_time_) throw UnsupportedInput();
+    struct TimedEvent {
       int64_t time;
-      size_t line, run;  // run: counts the stretches of lines within which time does not go back
+      size_t line, run;  // run: the id of its stretch of lines with non-decreasing time
     };
-    std::vector<Place> places;
+    std::vector<TimedEvent> by_time;
     size_t run = 0;
     for_each_event([&](const Event& event, size_t line) {
       if (is(event.process, "\"nemesis\"")) return;
-      run += !places.empty() && event.time < places.back().time;
-      places.push_back({event.time, line, run});
+      run += !by_time.empty() && event.time < by_time.back().time;
+      by_time.push_back({event.time, line, run});
     });
-    std::ranges::stable_sort(places, {}, &Place::time);
+    std::ranges::stable_sort(by_time, {}, &TimedEvent::time);
     all.clear();
     names.clear();
-    std::ranges::fill(open_, -1);
+    std::ranges::fill(in_flight_, -1);
     events_ = nil_reads = 0;
-    for (size_t i = 0; i < places.size(); i++) {
-      bool is_tie = i > 0 && places[i - 1].time == places[i].time;
-      if (is_tie && places[i - 1].run != places[i].run) throw Unusual();
-      Json json(text_.substr(places[i].line));
-      add(event(json), places[i].line);
+    for (size_t i = 0; i < by_time.size(); i++) {
+      bool is_tie = i > 0 && by_time[i - 1].time == by_time[i].time;
+      if (is_tie && by_time[i - 1].run != by_time[i].run) throw UnsupportedInput();
+      JsonScanner json(text_.substr(by_time[i].line));
+      add(event(json), by_time[i].line);
     }
-    last_time_ = places.back().time;
+    last_time_ = by_time.back().time;
   }
 
   void note_fields(const Event& event) {
-    usual_ |= event.usual;
-    for (std::string_view name : others_of_event_) {
-      if (std::ranges::find(others_, name) != others_.end()) continue;
-      if (others_.size() == KINDS_MAX) throw Unusual();
-      others_.push_back(name);
+    standard_fields_ |= event.standard_fields;
+    for (std::string_view name : extra_fields_of_event_) {
+      if (std::ranges::find(extra_fields_, name) != extra_fields_.end()) continue;
+      if (extra_fields_.size() == MAX_NAMES) throw UnsupportedInput();
+      extra_fields_.push_back(name);
     }
   }
 
@@ -150,43 +154,44 @@ class Operations {
     int64_t found = 0;
     if (text.starts_with('-')) return -number(text.substr(1));
     for (char c : text) {
-      if (c < '0' || c > '9') throw Unusual();
+      if (c < '0' || c > '9') throw UnsupportedInput();
       found = 10 * found + (c - '0');
     }
     return found;
   }
 
-  Event event(Json& json) {
+  Event event(JsonScanner& json) {
     Event found;
-    others_of_event_.clear();
-    if (!json.pass('{')) throw Unusual();
-    do {  // the usual fields are known by their text, which takes less than to find its end
-      if (json.pass("\"index\":"))
-        found.index = number(json), found.usual |= INDEX;
-      else if (json.pass("\"time\":"))
-        found.time = number(json), found.usual |= TIME;
-      else if (json.pass("\"type\":"))
+    extra_fields_of_event_.clear();
+    if (!json.consume('{')) throw UnsupportedInput();
+    // Matching the standard fields literally is faster than scanning for the end of the name.
+    do {
+      if (json.consume("\"index\":"))
+        found.index = number(json), found.standard_fields |= INDEX;
+      else if (json.consume("\"time\":"))
+        found.time = number(json), found.standard_fields |= TIME;
+      else if (json.consume("\"type\":"))
         found.type = type(json);
-      else if (json.pass("\"process\":"))
+      else if (json.consume("\"process\":"))
         found.process = json.value();
-      else if (json.pass("\"f\":"))
+      else if (json.consume("\"f\":"))
         found.f = json.value();
-      else if (json.pass("\"value\":"))
-        found.value = json.value(), found.usual |= VALUE;
+      else if (json.consume("\"value\":"))
+        found.value = json.value(), found.standard_fields |= VALUE;
       else
         read_field(json, found);
-    } while (json.pass(','));
-    if (!json.pass('}') || found.type == Type::none || !found.f.starts_with('"') ||
+    } while (json.consume(','));
+    if (!json.consume('}') || found.type == Type::none || !found.f.starts_with('"') ||
         !is_process(found.process))
-      throw Unusual();
+      throw UnsupportedInput();
     return found;
   }
 
-  void read_field(Json& json, Event& found) {
+  void read_field(JsonScanner& json, Event& found) {
     std::string_view field = json.string();
-    if (!json.pass(':') || is(field, "returned")) throw Unusual();
-    others_of_event_.push_back(field);
-    if (is(field, "time")) found.usual |= TIME;
+    if (!json.consume(':') || is(field, "returned")) throw UnsupportedInput();
+    extra_fields_of_event_.push_back(field);
+    if (is(field, "time")) found.standard_fields |= TIME;
     if (is(field, "index") || is(field, "time")) {
       (is(field, "index") ? found.index : found.time) = number(json);
     } else if (is(field, "type")) {
@@ -201,18 +206,18 @@ class Operations {
     }
   }
 
-  static int64_t number(Json& json) {
+  static int64_t number(JsonScanner& json) {
     int64_t natural = json.natural();
     return natural < 0 ? number(json.value()) : natural;
   }
 
-  static Type type(Json& json) {
+  static Type type(JsonScanner& json) {
     json.skip_space();
-    if (json.pass("\"invoke\"")) return Type::invoke;
-    if (json.pass("\"ok\"")) return Type::ok;
-    if (json.pass("\"fail\"")) return Type::fail;
-    if (json.pass("\"info\"")) return Type::info;
-    throw Unusual();
+    if (json.consume("\"invoke\"")) return Type::invoke;
+    if (json.consume("\"ok\"")) return Type::ok;
+    if (json.consume("\"fail\"")) return Type::fail;
+    if (json.consume("\"info\"")) return Type::info;
+    throw UnsupportedInput();
   }
 
   static bool is_process(std::string_view text) {
@@ -226,15 +231,15 @@ class Operations {
   int32_t process_of(std::string_view text) {
     bool is_short = text.size() < 6 && !text.starts_with('"');
     if (!is_short)
-      return processes_.emplace(text, static_cast<int32_t>(open_.size())).first->second;
+      return processes_.emplace(text, static_cast<int32_t>(in_flight_.size())).first->second;
     size_t number_ = number(text);
     if (number_ >= by_number_.size())
       by_number_.resize(std::max(number_ + 1, 2 * by_number_.size()), -1);
-    if (by_number_[number_] < 0) by_number_[number_] = static_cast<int32_t>(open_.size());
+    if (by_number_[number_] < 0) by_number_[number_] = static_cast<int32_t>(in_flight_.size());
     return by_number_[number_];
   }
 
-  // Short texts are compared sooner without a call.
+  // For short strings, an inline loop is faster than a call to memcmp.
   static bool is_same(std::string_view one, std::string_view other) {
     if (one.size() != other.size()) return false;
     for (size_t i = 0; i < one.size(); i++)
@@ -246,40 +251,42 @@ class Operations {
     text = text.substr(1, text.size() - 2);
     for (size_t i = 0; i < names.size(); i++)
       if (is_same(names[i], text)) return static_cast<int32_t>(i);
-    if (names.size() == KINDS_MAX) throw Unusual();
+    if (names.size() == MAX_NAMES) throw UnsupportedInput();
     names.emplace_back(text);
     return static_cast<int32_t>(names.size()) - 1;
   }
 
-  void pass_time(const Event& event) {
-    lacks_a_time_ |= !(event.usual & TIME);
+  void track_time(const Event& event) {
+    lacks_a_time_ |= !(event.standard_fields & TIME);
     sorted |= event.time < last_time_;
-    if (sorted && how_.own) throw Unusual();
+    if (sorted && dialect_.own) throw UnsupportedInput();
     last_time_ = event.time;
   }
 
   void add(const Event& event, size_t line) {
-    if (how_.own && event.index <= last_index_) throw Unusual();
+    if (dialect_.own && event.index <= last_index_) throw UnsupportedInput();
     last_index_ = event.index;
     if (is(event.process, "\"nemesis\"")) return;
-    int64_t at = how_.own ? event.index : events_;
+    int64_t at = dialect_.own ? event.index : events_;
     events_++;
     int32_t process = process_of(event.process), f = kind_of(event.f);
-    if (process == static_cast<int32_t>(open_.size())) open_.push_back(-1);
+    if (process == static_cast<int32_t>(in_flight_.size())) in_flight_.push_back(-1);
     if (event.type != Type::invoke) return end(process, f, event, at, line);
-    if (open_[process] >= 0 || (!how_.own && is_special(names[f]))) throw Unusual();
-    if (how_.keyed && !how_.own && names[f] == "cas") pair(event.value);  // not [key, old, new]
-    open_[process] = static_cast<int32_t>(all.size());
-    Operation its{};
-    its.asked = event.value;
-    its.call = at;
-    its.ret = -1;
-    its.line = line;
-    its.process = process;
-    its.f = f;
-    its.ended = Ended::info;
-    its.elsewhere = !is(event.node, "null");
-    all.push_back(its);
+    if (in_flight_[process] >= 0 || (!dialect_.own && is_special(names[f])))
+      throw UnsupportedInput();
+    if (dialect_.keyed && !dialect_.own && names[f] == "cas")
+      pair(event.value);  // not [key, old, new]
+    in_flight_[process] = static_cast<int32_t>(all.size());
+    Operation op{};
+    op.invoked = event.value;
+    op.call = at;
+    op.ret = -1;
+    op.line = line;
+    op.process = process;
+    op.f = f;
+    op.ended = Ended::info;
+    op.elsewhere = !is(event.node, "null");
+    all.push_back(op);
   }
 
   static bool is_special(std::string_view name) {
@@ -287,99 +294,99 @@ class Operations {
   }
 
   void end(int32_t process, int32_t f, const Event& event, int64_t at, size_t line) {
-    int32_t open = std::exchange(open_[process], -1);
-    if (open < 0 || (all[open].f != f && !how_.own)) throw Unusual();
-    Operation& its = all[open];
-    its.answered = event.value;
-    its.ret = at;
-    its.end_line = line;
-    its.elsewhere |= is(event.role, "\"replica\"");
+    int32_t open = std::exchange(in_flight_[process], -1);
+    if (open < 0 || (all[open].f != f && !dialect_.own)) throw UnsupportedInput();
+    Operation& op = all[open];
+    op.completed = event.value;
+    op.ret = at;
+    op.end_line = line;
+    op.elsewhere |= is(event.role, "\"replica\"");
     if (event.type == Type::ok) {
-      its.ended = Ended::ok;
-      if (!how_.own) check_answer(its);
+      op.ended = Ended::ok;
+      if (!dialect_.own) check_completion(op);
     } else if (event.type == Type::fail) {
-      its.ended = Ended::fail;
-    } else if (names[its.f] != "read" && its.asked.find("null") != its.asked.npos) {
-      check_indeterminate(its);
+      op.ended = Ended::fail;
+    } else if (names[op.f] != "read" && op.invoked.find("null") != op.invoked.npos) {
+      check_indeterminate(op);
     }
   }
 
   // The completion may supply a value that the invocation lacks, or a write may have no value.
-  void check_indeterminate(const Operation& its) const {
-    bool has_more = its.asked != its.answered && !is(its.answered, "null");
-    if (its.asked.starts_with("[["))
-      return has_more ? check_steps(its.asked, its.answered) : void();
+  void check_indeterminate(const Operation& op) const {
+    bool has_more = op.invoked != op.completed && !is(op.completed, "null");
+    if (op.invoked.starts_with("[["))
+      return has_more ? check_steps(op.invoked, op.completed) : void();
     constexpr std::string_view WRITES[] = {"write", "put",     "set",  "append",
                                            "add",   "enqueue", "push", "insert"};
-    if (has_more || std::ranges::count(WRITES, names[its.f])) throw Unusual();
+    if (has_more || std::ranges::count(WRITES, names[op.f])) throw UnsupportedInput();
   }
 
-  // --- answers, as `harness.formats.answers` compares them
+  // --- checks that a completion matches its invocation, as the Python reader requires
 
-  void check_answer(Operation& its) {
-    bool is_read = names[its.f] == "read", is_nothing = is(its.answered, "null");
-    if (how_.keyed && !is_nothing && its.asked != its.answered) {
-      auto [key, value] = pair(its.answered);
-      if (pair(its.asked).first != key) throw Unusual();
-      is_nothing = is(value, "null");
-      if (!is_read) throw Unusual();
-    } else if (how_.keyed && is_read && !is_nothing) {
-      is_nothing = pair(its.answered).second == "null";
+  void check_completion(Operation& op) {
+    bool is_read = names[op.f] == "read", is_nil = is(op.completed, "null");
+    if (dialect_.keyed && !is_nil && op.invoked != op.completed) {
+      auto [key, value] = pair(op.completed);
+      if (pair(op.invoked).first != key) throw UnsupportedInput();
+      is_nil = is(value, "null");
+      if (!is_read) throw UnsupportedInput();
+    } else if (dialect_.keyed && is_read && !is_nil) {
+      is_nil = pair(op.completed).second == "null";
     }
-    if (is_read && is_nothing && how_.drops_nil) {
-      its.left_out = true;
+    if (is_read && is_nil && dialect_.drops_nil) {
+      op.dropped = true;
       nil_reads++;
       return;
     }
-    bool has_steps = its.asked.starts_with("[[");  // a read-only transaction may be named read
-    if ((is_read && !has_steps) || its.asked == its.answered || is(its.asked, "null")) return;
-    if (!has_steps || is_nothing || how_.keyed) throw Unusual();
-    check_steps(its.asked, its.answered);
+    bool has_steps = op.invoked.starts_with("[[");  // a read-only transaction may be named read
+    if ((is_read && !has_steps) || op.invoked == op.completed || is(op.invoked, "null")) return;
+    if (!has_steps || is_nil || dialect_.keyed) throw UnsupportedInput();
+    check_steps(op.invoked, op.completed);
   }
 
   static std::pair<std::string_view, std::string_view> pair(std::string_view text) {
-    Json json(text);
-    if (!json.pass('[')) throw Unusual();
+    JsonScanner json(text);
+    if (!json.consume('[')) throw UnsupportedInput();
     std::string_view key = json.value();
-    if (!json.pass(',')) throw Unusual();
+    if (!json.consume(',')) throw UnsupportedInput();
     std::string_view value = json.value();
-    if (!json.pass(']')) throw Unusual();
+    if (!json.consume(']')) throw UnsupportedInput();
     return {key, value};
   }
 
-  static void check_steps(std::string_view asked, std::string_view answered) {
-    Json one(asked), other(answered);
-    bool more = one.pass('[') && other.pass('[');
-    if (!more) throw Unusual();
+  static void check_steps(std::string_view invoked, std::string_view completed) {
+    JsonScanner one(invoked), other(completed);
+    bool more = one.consume('[') && other.consume('[');
+    if (!more) throw UnsupportedInput();
     while (more) {
-      if (!one.pass('[') || !other.pass('[')) throw Unusual();
+      if (!one.consume('[') || !other.consume('[')) throw UnsupportedInput();
       std::string_view what = one.value();
-      bool same = what == other.value() && one.pass(',') && other.pass(',') &&
-                  one.value() == other.value() && one.pass(',') && other.pass(',');
+      bool same = what == other.value() && one.consume(',') && other.consume(',') &&
+                  one.value() == other.value() && one.consume(',') && other.consume(',');
       bool reads = is(what, "\"r\"") || is(what, "\"read\"") || is(what, "\"select\"");
-      if (!same || (one.value() != other.value() && !reads)) throw Unusual();
-      if (!one.pass(']') || !other.pass(']')) throw Unusual();
-      more = one.pass(',');
-      if (more != other.pass(',')) throw Unusual();
+      if (!same || (one.value() != other.value() && !reads)) throw UnsupportedInput();
+      if (!one.consume(']') || !other.consume(']')) throw UnsupportedInput();
+      more = one.consume(',');
+      if (more != other.consume(',')) throw UnsupportedInput();
     }
   }
 
-  // Leave out some operations, and count positions without them.
-  void leave_out() {
-    std::vector<int64_t> place(events_, 1);
+  // Removes the dropped operations, and renumbers positions and function names without them.
+  void drop_nil_reads() {
+    std::vector<int64_t> position(events_, 1);
     for (const Operation& each : all)
-      if (each.left_out) place[each.call] = place[each.ret] = 0;
+      if (each.dropped) position[each.call] = position[each.ret] = 0;
     int64_t count = 0;
-    for (int64_t& its : place) {
-      count += its;
-      its = count - its;
+    for (int64_t& entry : position) {
+      count += entry;
+      entry = count - entry;
     }
-    std::erase_if(all, [](const Operation& each) { return each.left_out; });
+    std::erase_if(all, [](const Operation& each) { return each.dropped; });
     std::vector<std::string> kinds = std::exchange(names, {});
     for (Operation& each : all) {
       each.f = kind_of('"' + kinds[each.f] + '"');
-      each.call = place[each.call];
-      if (each.ret >= 0) each.ret = place[each.ret];
+      each.call = position[each.call];
+      if (each.ret >= 0) each.ret = position[each.ret];
     }
   }
 };

@@ -1,5 +1,6 @@
-// Transactions in lines of `w(KEY,VALUE,SESSION,TRANSACTION)` and `r(…)`, as Plume, IsoVista and
-// PolySI have them. It reads whole numbers only; for all else the reader in Python takes over.
+// Parses the history format of Plume, IsoVista and PolySI, with lines of the form
+// `w(KEY,VALUE,SESSION,TRANSACTION)` and `r(…)`. Only integers are supported; the Python reader
+// handles anything else.
 #pragma once
 #include <string_view>
 
@@ -10,17 +11,17 @@ namespace harness::transactions {
 
 class SessionLines {
  public:
-  std::vector<size_t> begins;    // of each transaction in the text; one more at the end
-  std::vector<int32_t> session;  // of each transaction, numbered as they come
-  Steps steps;                   // until somebody takes them
+  std::vector<size_t> begins;    // by transaction: its byte offset, plus an end sentinel
+  std::vector<int32_t> session;  // by transaction: its session, numbered by first appearance
+  Steps steps;                   // the caller may move these out
 
   explicit SessionLines(std::string_view text) : text_(text), at_(text.data()) {
-    size_t lines = text.size() / LINE_USUAL;
+    size_t lines = text.size() / TYPICAL_LINE_BYTES;
     steps.reserve(lines);
     begins.reserve(lines);
     numbers_.reserve(lines);
     while (at_ < end()) read_line();
-    if (begins.empty()) throw Unusual();
+    if (begins.empty()) throw UnsupportedInput();
     steps.end();
     begins.push_back(text.size());
     session = steps.session;
@@ -29,15 +30,15 @@ class SessionLines {
   }
 
  private:
-  static constexpr size_t LINE_USUAL = 16;  // bytes: `w(23,45,6,7890)`
+  static constexpr size_t TYPICAL_LINE_BYTES = 16;  // as in `w(23,45,6,7890)`
 
   std::string_view text_;
   const char* at_;
-  Numbers keys_, sessions_;
-  int64_t session_ = 0;               // the name of the last one
-  std::vector<int64_t> numbers_;      // of transactions, as the text has them
+  TokenIds keys_, sessions_;
+  int64_t session_ = 0;               // the session name of the current transaction
+  std::vector<int64_t> numbers_;      // by transaction: its number in the text
   std::vector<int64_t> last_number_;  // by session
-  bool are_sorted_ = true;            // in each session
+  bool are_sorted_ = true;            // whether the numbers increase within each session
   std::vector<uint8_t> writes_zero_;  // by key
 
   const char* end() const { return text_.data() + text_.size(); }
@@ -50,20 +51,21 @@ class SessionLines {
     const char* digits = at_;
     while (at_ < end() && *at_ >= '0' && *at_ <= '9') found = 10 * found + (*at_++ - '0');
     bool plain = at_ > digits && at_ - begin <= 18 && (*digits != '0' || at_ - begin == 1);
-    if (!plain || at_ == end() || *at_++ != closing) throw Unusual();
+    if (!plain || at_ == end() || *at_++ != closing) throw UnsupportedInput();
     return negative ? -found : found;
   }
 
   void read_line() {
     size_t begin = at_ - text_.data();
     bool writes = *at_ == 'w';
-    if (end() - at_ < 9 || (!writes && *at_ != 'r') || at_[1] != '(') throw Unusual();
+    if (end() - at_ < 9 || (!writes && *at_ != 'r') || at_[1] != '(') throw UnsupportedInput();
     at_ += 2;
-    int64_t key_ = number(','), value = number(','), its_session = number(','), its = number(')');
+    int64_t key_ = number(','), value = number(','), session_name = number(','),
+            transaction = number(')');
     if (at_ < end() && *at_ == '\r') at_++;
-    if (at_ < end() && *at_++ != '\n') throw Unusual();
-    if (begins.empty() || its != numbers_.back() || its_session != session_)
-      begin_transaction(begin, its_session, its);
+    if (at_ < end() && *at_++ != '\n') throw UnsupportedInput();
+    if (begins.empty() || transaction != numbers_.back() || session_name != session_)
+      begin_transaction(begin, session_name, transaction);
     int32_t key = keys_.of(0, key_);
     if (writes) {
       steps.add(Step::write, key, 2 * value);
@@ -73,28 +75,28 @@ class SessionLines {
     }
   }
 
-  void begin_transaction(size_t begin, int64_t its_session, int64_t number_) {
+  void begin_transaction(size_t begin, int64_t session_name, int64_t number_) {
     if (!begins.empty()) steps.end();
     auto at = static_cast<int64_t>(2 * begins.size());
-    int32_t session_number = sessions_.of(0, its_session);
+    int32_t session_number = sessions_.of(0, session_name);
     steps.begin(session_number, at, number_ == -1 ? FOREVER : at + 1,
                 number_ == -1 ? Outcome::aborted : Outcome::committed);
     if (session_number == static_cast<int32_t>(last_number_.size())) last_number_.push_back(-2);
     are_sorted_ &= std::exchange(last_number_[session_number], number_) < number_;
-    session_ = its_session;
+    session_ = session_name;
     begins.push_back(begin);
     numbers_.push_back(number_);
   }
 
-  // The lines of a transaction stand together: none has the session and the number of another one.
+  // Checks that the lines of each transaction are contiguous, so no (session, number) pair repeats.
   void check_numbers() const {
     std::vector<std::pair<int32_t, int64_t>> names;
     for (size_t i = 0; i < numbers_.size(); i++) names.push_back({session[i], numbers_[i]});
     std::sort(names.begin(), names.end());
-    if (std::adjacent_find(names.begin(), names.end()) != names.end()) throw Unusual();
+    if (std::adjacent_find(names.begin(), names.end()) != names.end()) throw UnsupportedInput();
   }
 
-  // Zero is the initial value of a key, unless it is written.
+  // Zero stands for the initial value of a key, unless some transaction writes zero to it.
   void note_zero(int32_t key) {
     if (key >= static_cast<int32_t>(writes_zero_.size())) writes_zero_.resize(key + 1);
     writes_zero_[key] = 1;

@@ -1,4 +1,4 @@
-// Transactions in the text of a history: from the values of its operations to steps.
+// Parses the values of a history's operations into transaction steps.
 #pragma once
 #include "formats/operations.hpp"
 #include "formats/values.hpp"
@@ -8,43 +8,44 @@ namespace harness::transactions {
 
 class TextSteps {
  public:
-  // `passed`: told how much of the text was read. `initial`, `whole`: see `RecordedSteps`.
-  template <typename Passed>
+  // `progress` is called with the number of bytes read so far. For `initial` and `whole`, see
+  // `RecordedSteps`.
+  template <typename Progress>
   TextSteps(const std::vector<Operation>& all, bool grouped, const std::string& initial,
-            const std::set<int32_t>& whole, Passed passed)
-      : values_(), found_(initial.empty() ? NIL : values_.token(initial), whole) {
+            const std::set<int32_t>& whole, Progress progress)
+      : values_(), recorded_(initial.empty() ? NIL : values_.token(initial), whole) {
     for (const Operation& each : all) {
-      found_.begin(each.process, each.call, each.ret,
-                   each.ended == Ended::ok     ? Outcome::committed
-                   : each.ended == Ended::fail ? Outcome::aborted
-                                               : Outcome::unknown);
-      json_ = Json(each.value());
+      recorded_.begin(each.process, each.call, each.ret,
+                      each.ended == Ended::ok     ? Outcome::committed
+                      : each.ended == Ended::fail ? Outcome::aborted
+                                                  : Outcome::unknown);
+      json_ = JsonScanner(each.value());
       Token group = 0;
       if (grouped) {
-        found_.check(json_.pass('['));
+        recorded_.check(json_.consume('['));
         group = values_.token(json_);
-        found_.check(json_.pass(','));
+        recorded_.check(json_.consume(','));
       }
       read(group);
-      found_.check(!grouped || json_.pass(']'));
-      found_.steps.end();
-      passed(each.line);
+      recorded_.check(!grouped || json_.consume(']'));
+      recorded_.steps.end();
+      progress(each.line);
     }
   }
 
-  Steps steps() { return found_.take(); }
+  Steps steps() { return recorded_.take(); }
 
   // --- the parts of a step, for `RecordedSteps::add`
 
   std::string_view what() {
-    found_.check(json_.pass('['));
+    recorded_.check(json_.consume('['));
     std::string_view text = json_.value();
     return text.starts_with('"') ? text.substr(1, text.size() - 2) : std::string_view();
   }
   Token key() {
-    found_.check(json_.pass(','));
+    recorded_.check(json_.consume(','));
     Token found = values_.token(json_);
-    found_.check(json_.pass(','));
+    recorded_.check(json_.consume(','));
     json_.skip_space();
     return found;
   }
@@ -53,59 +54,59 @@ class TextSteps {
   Token value() { return values_.token(json_); }
   void skip() { json_.value(); }
   bool select(Select& found, bool known) {
-    if (!json_.pass(',') || !json_.pass('{')) return false;
-    while (!json_.pass('}')) {
+    if (!json_.consume(',') || !json_.consume('{')) return false;
+    while (!json_.consume('}')) {
       std::string_view name = json_.string();
-      if ((name != "keys" && name != "values") || !json_.pass(':')) return false;
+      if ((name != "keys" && name != "values") || !json_.consume(':')) return false;
       if (!read_range(name == "keys" ? found.keys : found.values)) return false;
-      json_.pass(',');
+      json_.consume(',');
     }
-    if (!json_.pass(',')) return false;
+    if (!json_.consume(',')) return false;
     if (!known) return skip(), true;
-    if (!json_.pass('[')) return false;
-    while (!json_.pass(']')) {
-      if (!json_.pass('[')) return false;
-      Token its = value();
-      if (!json_.pass(',')) return false;
-      found.rows.push_back({its, value()});
-      if (!json_.pass(']')) return false;
-      json_.pass(',');
+    if (!json_.consume('[')) return false;
+    while (!json_.consume(']')) {
+      if (!json_.consume('[')) return false;
+      Token row_key = value();
+      if (!json_.consume(',')) return false;
+      found.rows.push_back({row_key, value()});
+      if (!json_.consume(']')) return false;
+      json_.consume(',');
     }
     return true;
   }
 
  private:
-  Values values_;  // before `found_`, whose initializer uses it
-  RecordedSteps found_;
-  Json json_{""};
+  ValueTokens values_;  // declared before `recorded_`, whose initializer uses it
+  RecordedSteps recorded_;
+  JsonScanner json_{""};
   std::vector<Token> list_;
 
   bool read_range(Range& found) {
-    if (!json_.pass('[')) return value() == NIL;
+    if (!json_.consume('[')) return value() == NIL;
     found.low = value();
-    if (!json_.pass(',')) return false;
+    if (!json_.consume(',')) return false;
     found.high = value();
-    return found.is_right() && json_.pass(']');
+    return found.is_valid() && json_.consume(']');
   }
 
   void read(Token group) {
     json_.skip_space();
-    if (json_.peek() != '[') {  // what is nothing in Python has no steps
-      std::string_view nothing = json_.value();
-      return found_.check(is(nothing, "null") || is(nothing, "{}") || is(nothing, "false") ||
-                          is(nothing, "0") || is(nothing, "\"\""));
+    if (json_.peek() != '[') {  // a value that is falsy in Python has no steps
+      std::string_view literal = json_.value();
+      return recorded_.check(is(literal, "null") || is(literal, "{}") || is(literal, "false") ||
+                             is(literal, "0") || is(literal, "\"\""));
     }
-    json_.pass('[');
-    if (json_.pass(']')) return;
+    json_.consume('[');
+    if (json_.consume(']')) return;
     do {
-      found_.add(*this, group);
-      found_.check(json_.pass(']'));
-    } while (json_.pass(','));
-    found_.check(json_.pass(']'));
+      recorded_.add(*this, group);
+      recorded_.check(json_.consume(']'));
+    } while (json_.consume(','));
+    recorded_.check(json_.consume(']'));
   }
 
-  // The text of the longest list of a key, and where its elements end. Most lists are recognized
-  // by their text, which is much faster than element by element.
+  // The text of a key's longest list, and the end offset of each element. Most reads are recognized
+  // as a prefix or an extension of this text, which is much faster than parsing their elements.
   struct Longest {
     std::string_view text;
     std::vector<uint32_t> ends;
@@ -145,8 +146,8 @@ class TextSteps {
     known.ends = std::move(ends);
   }
 
-  // Return a list without what the transaction has appended itself; no text if it lacks that, or
-  // if its elements have to be read to know.
+  // Returns a list's text without the transaction's own appends. Returns a null view if the list
+  // does not end with them, or if only parsing its elements could tell.
   std::string_view without_own(const Steps& steps, std::string_view text, int32_t key) {
     bool ends_with_own = steps.each_own(key, [&](Token each) {
       size_t comma = text.rfind(',');
@@ -162,12 +163,12 @@ class TextSteps {
   }
 
   void tokens(std::string_view text, size_t begin, std::vector<uint32_t>& ends) {
-    Json json(text);
+    JsonScanner json(text);
     json.skip_space();
     while (!json.is_done()) {
       list_.push_back(values_.token(json));
       ends.push_back(static_cast<uint32_t>(begin + (json.position() - text.data())));
-      if (!json.pass(',')) break;
+      if (!json.consume(',')) break;
     }
   }
 };

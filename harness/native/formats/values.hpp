@@ -1,4 +1,4 @@
-// Numbers for the values in the text of a history. Equal values have one number.
+// Interns the JSON values of a history as tokens. Equal values get the same token.
 #pragma once
 #include <deque>
 #include <string>
@@ -13,13 +13,14 @@ using transactions::EMPTY;
 using transactions::NIL;
 using transactions::Token;
 
-class Values {
+class ValueTokens {
  public:
-  // The texts of values that are no whole numbers, in the order of their tokens.
+  // The texts of the non-integer values, in token order.
   const std::deque<std::string>& texts() const { return texts_; }
   static bool is_number(Token token) { return token % 2 == 0 && token > EMPTY; }
 
-  // Return the token of a value. Whole numbers are their own: 2 n.
+  // Returns the token of a value. The integer n has the token 2n, and interned texts get odd
+  // tokens.
   Token token(std::string_view text) {
     if (is(text, "null")) return NIL;
     char c = text[0];
@@ -29,40 +30,41 @@ class Values {
       return 2 * (c == '-' ? -found : found);
     }
     if (c == '[' || c == '{') return list(text);
-    return of_text(text);
+    return intern(text);
   }
 
-  // Pass a value; return its token.
-  Token token(Json& json) {
+  // Consumes a value, and returns its token.
+  Token token(JsonScanner& json) {
     int64_t number = json.natural();
     return number < 0 ? token(json.value()) : 2 * number;
   }
 
  private:
-  std::deque<std::string> texts_;  // a deque: `numbers_` refers to its elements
+  std::deque<std::string> texts_;  // a deque, because `numbers_` points into its elements
   std::unordered_map<std::string_view, Token> numbers_;
 
-  Token of_text(std::string_view text) {
+  Token intern(std::string_view text) {
     auto known = numbers_.find(text);
     if (known != numbers_.end()) return known->second;
     texts_.emplace_back(text);
-    Token made = 2 * static_cast<Token>(texts_.size()) - 1;
-    numbers_.emplace(texts_.back(), made);
-    return made;
+    Token id = 2 * static_cast<Token>(texts_.size()) - 1;
+    numbers_.emplace(texts_.back(), id);
+    return id;
   }
 
-  // Spaces do not tell lists apart. The order of the fields of an object would.
+  // Normalizes whitespace, so that equal lists have equal text. Objects are unsupported, because
+  // their field order would need normalizing too.
   Token list(std::string_view text) {
-    if (Json empty(text); empty.pass('[') && empty.pass(']')) return EMPTY;
-    if (text.find('{') != text.npos) throw Unusual();
-    if (text.find_first_of(" \n\r\t") == text.npos) return of_text(text);
+    if (JsonScanner empty(text); empty.consume('[') && empty.consume(']')) return EMPTY;
+    if (text.find('{') != text.npos) throw UnsupportedInput();
+    if (text.find_first_of(" \n\r\t") == text.npos) return intern(text);
     std::string plain;
     bool quoted = false;
     for (char c : text) {
       quoted ^= c == '"';
       if (quoted || (c != ' ' && c != '\n' && c != '\r' && c != '\t')) plain += c;
     }
-    return of_text(plain);
+    return intern(plain);
   }
 };
 

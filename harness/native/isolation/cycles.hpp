@@ -1,7 +1,8 @@
-// Finds a short cycle in a graph that may have millions of nodes in cycles.
+// Finds a short cycle in a graph that may have millions of nodes on cycles.
 //
-// Every cycle has an edge that points backward in any order of the nodes. Nodes are numbered as
-// time went, so one that contradicts time points back far: cycles are looked for from there first.
+// Every cycle has an edge that points backward in the node numbering. Nodes are numbered in time
+// order, so an edge that contradicts time points far back. The search starts from the nodes with
+// the longest backward edges.
 #pragma once
 #include <deque>
 
@@ -11,28 +12,28 @@ namespace harness {
 
 class ShortCycle {
  public:
-  // Only nodes below `counted` count in the length of a cycle: the others are points.
+  // Only nodes below `counted` contribute to a cycle's length. The rest are auxiliary nodes.
   ShortCycle(const Digraph& graph, int32_t counted) : graph_(graph), counted_(counted) {}
 
-  // Return the nodes of a short cycle by edges of some kinds, points included; none if there is
-  // none.
+  // Returns the nodes of a short cycle over edges of the given `kinds`, including auxiliary nodes.
+  // The result is empty if there is no cycle.
   std::vector<int32_t> find(uint8_t kinds) {
     std::vector<int32_t> component = graph_.components(kinds);
-    std::vector<std::pair<int32_t, int32_t>> starts;  // how far back they point
+    std::vector<std::pair<int32_t, int32_t>> starts;  // (-length of the longest back edge, node)
     for (int32_t node = 0; node < counted_; node++) {
       if (component[node] < 0) continue;
       int32_t back = 0;
-      graph_.each(node, [&](int32_t to, uint8_t its) {
-        if (its & kinds && component[to] == component[node] && to < counted_)
+      graph_.each(node, [&](int32_t to, uint8_t edge_kinds) {
+        if (edge_kinds & kinds && component[to] == component[node] && to < counted_)
           back = std::max(back, node - to);
       });
       starts.push_back({-back, node});
     }
     std::vector<int32_t> best;
-    size_t tried = std::min<size_t>(starts.size(), STARTS_MAX);
+    size_t tried = std::min<size_t>(starts.size(), MAX_START_NODES);
     std::partial_sort(starts.begin(), starts.begin() + tried, starts.end());
     int64_t work = 0;
-    for (size_t i = 0; i < tried && (best.empty() || work < WORK_MAX); i++) {
+    for (size_t i = 0; i < tried && (best.empty() || work < MAX_VISITED_EDGES); i++) {
       int32_t start = starts[i].second;
       auto inside = [&](int32_t node) { return component[node] == component[start]; };
       std::vector<int32_t> found = path(start, start, kinds, inside, work);
@@ -42,22 +43,22 @@ class ShortCycle {
     return best;
   }
 
-  // Return the nodes of a shortest path, without its end; none if there is none. `inside`: which
-  // nodes it may have.
+  // Returns the nodes of a shortest path, excluding `end`, or an empty vector if there is no path.
+  // The path uses only nodes for which `inside` is true. This is a 0-1 breadth-first search.
   template <typename Inside>
   std::vector<int32_t> path(int32_t start, int32_t end, uint8_t kinds, Inside inside,
                             int64_t& work) {
-    if (came_.empty()) came_.resize(graph_.size(), -1);
+    if (parent_.empty()) parent_.resize(graph_.size(), -1);
     std::deque<int32_t> queue{start};
     std::vector<int32_t> seen;
     bool arrived = false;
     while (!queue.empty() && !arrived) {
       int32_t node = queue.front();
       queue.pop_front();
-      graph_.each(node, [&](int32_t to, uint8_t its) {
+      graph_.each(node, [&](int32_t to, uint8_t edge_kinds) {
         work++;
-        if (arrived || !(its & kinds) || came_[to] >= 0 || !inside(to)) return;
-        came_[to] = node;
+        if (arrived || !(edge_kinds & kinds) || parent_[to] >= 0 || !inside(to)) return;
+        parent_[to] = node;
         seen.push_back(to);
         arrived = to == end;
         to < counted_ ? queue.push_back(to) : queue.push_front(to);
@@ -65,22 +66,22 @@ class ShortCycle {
     }
     std::vector<int32_t> nodes;
     for (int32_t node = end; arrived;) {
-      node = came_[node];
+      node = parent_[node];
       nodes.push_back(node);
       if (node == start) break;
     }
     std::reverse(nodes.begin(), nodes.end());
-    for (int32_t node : seen) came_[node] = -1;
+    for (int32_t node : seen) parent_[node] = -1;
     return nodes;
   }
 
  private:
-  static constexpr size_t STARTS_MAX = 200;
-  static constexpr int64_t WORK_MAX = 5'000'000;  // edges that are followed
+  static constexpr size_t MAX_START_NODES = 200;
+  static constexpr int64_t MAX_VISITED_EDGES = 5'000'000;
 
   const Digraph& graph_;
   int32_t counted_;
-  std::vector<int32_t> came_;  // from which node each was reached
+  std::vector<int32_t> parent_;  // by node: its predecessor in the current search, or -1
 
   size_t length(const std::vector<int32_t>& nodes) const {
     return std::count_if(nodes.begin(), nodes.end(), [&](int32_t node) { return node < counted_; });

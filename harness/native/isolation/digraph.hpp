@@ -1,5 +1,4 @@
-// Graphs of what precedes what, as arrays: an edge is a number, and a node knows where its edges
-// are.
+// An immutable directed graph in compressed sparse row form.
 #pragma once
 #include <algorithm>
 #include <cstdint>
@@ -10,7 +9,7 @@
 
 namespace harness {
 
-// Edges have kinds, which are bits: a question is about edges of some kinds only.
+// `kinds` is a bit set. Each query takes a mask, and ignores the edges that do not match it.
 struct Edge {
   int32_t from, to;
   uint8_t kinds;
@@ -32,55 +31,55 @@ class Digraph {
 
   int32_t size() const { return static_cast<int32_t>(first_.size()) - 1; }
 
-  template <typename Visit>  // called with a successor and the kinds of the edge
+  template <typename Visit>  // calls visit(successor, kinds of the edge)
   void each(int32_t node, Visit visit) const {
     for (uint32_t at = first_[node]; at < first_[node + 1]; at++) visit(to_[at], kinds_[at]);
   }
 
-  // Return the nodes in an order in which edges of some kinds point forward. It is shorter than the
-  // graph if there is a cycle: then what is in a cycle, or follows one, is missing. Ready nodes
-  // come as in a queue, so that the order stays near that of the numbers.
+  // Returns a topological order over edges of the given `kinds` (Kahn's algorithm). Nodes on or
+  // after a cycle are omitted, so a short result means that there is a cycle. Ready nodes are taken
+  // first in, first out, which keeps the order close to the node numbering.
   std::vector<int32_t> sorted(uint8_t kinds) const {
-    std::vector<int32_t> needs(size()), order;
+    std::vector<int32_t> in_degree(size()), order;
     order.reserve(size());
-    for (size_t at = 0; at < to_.size(); at++) needs[to_[at]] += (kinds_[at] & kinds) != 0;
+    for (size_t at = 0; at < to_.size(); at++) in_degree[to_[at]] += (kinds_[at] & kinds) != 0;
     for (int32_t node = 0; node < size(); node++)
-      if (!needs[node]) order.push_back(node);
+      if (!in_degree[node]) order.push_back(node);
     for (size_t done = 0; done < order.size(); done++)
-      each(order[done], [&](int32_t to, uint8_t its) {
-        if (its & kinds && --needs[to] == 0) order.push_back(to);
+      each(order[done], [&](int32_t to, uint8_t edge_kinds) {
+        if (edge_kinds & kinds && --in_degree[to] == 0) order.push_back(to);
       });
     return order;
   }
 
-  // Return such an order, in which the ready node of the lowest rank comes next.
+  // Like `sorted(kinds)`, but always takes the ready node with the lowest rank.
   std::vector<int32_t> sorted(uint8_t kinds, std::span<const int32_t> rank) const {
-    std::vector<int32_t> needs(size()), order;
+    std::vector<int32_t> in_degree(size()), order;
     order.reserve(size());
-    for (size_t at = 0; at < to_.size(); at++) needs[to_[at]] += (kinds_[at] & kinds) != 0;
+    for (size_t at = 0; at < to_.size(); at++) in_degree[to_[at]] += (kinds_[at] & kinds) != 0;
     std::priority_queue<std::pair<int32_t, int32_t>, std::vector<std::pair<int32_t, int32_t>>,
                         std::greater<>>
         ready;
     for (int32_t node = 0; node < size(); node++)
-      if (!needs[node]) ready.push({rank[node], node});
+      if (!in_degree[node]) ready.push({rank[node], node});
     while (!ready.empty()) {
       int32_t node = ready.top().second;
       ready.pop();
       order.push_back(node);
-      each(node, [&](int32_t to, uint8_t its) {
-        if (its & kinds && --needs[to] == 0) ready.push({rank[to], to});
+      each(node, [&](int32_t to, uint8_t edge_kinds) {
+        if (edge_kinds & kinds && --in_degree[to] == 0) ready.push({rank[to], to});
       });
     }
     return order;
   }
 
-  // Return the strongly connected components of more than one node, by edges of some kinds (Tarjan
-  // 1972), one after the other: for each node the number of its component, or -1.
+  // Finds the strongly connected components over edges of the given `kinds` (Tarjan 1972). Returns
+  // the component id of each node, or -1 for a node that is alone in its component.
   std::vector<int32_t> components(uint8_t kinds) const {
     std::vector<int32_t> found(size(), -1);
     std::vector<int32_t> index(size()), low(size()), stack;
     std::vector<std::pair<int32_t, uint32_t>> work;
-    for (int32_t node : sorted(kinds)) index[node] = -1;  // in no cycle
+    for (int32_t node : sorted(kinds)) index[node] = -1;  // not on a cycle
     int32_t count = 0, number = 0;
     for (int32_t root = 0; root < size(); root++) {
       if (index[root]) continue;
@@ -105,20 +104,20 @@ class Digraph {
         work.pop_back();
         if (!work.empty()) low[work.back().first] = std::min(low[work.back().first], low[done]);
         if (low[done] != index[done]) continue;
-        bool many = stack.back() != done;
+        bool is_cyclic = stack.back() != done;
         for (int32_t member = -1; member != done; stack.pop_back()) {
           member = stack.back();
           index[member] = -1;
-          if (many) found[member] = number;
+          if (is_cyclic) found[member] = number;
         }
-        number += many;
+        number += is_cyclic;
       }
     }
     return found;
   }
 
  private:
-  std::vector<uint32_t> first_;  // of each node's edges; one more at the end
+  std::vector<uint32_t> first_;  // by node: the index of its first edge, plus an end sentinel
   std::vector<int32_t> to_;
   std::vector<uint8_t> kinds_;
 };

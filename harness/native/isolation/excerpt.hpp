@@ -1,8 +1,8 @@
-// A few transactions of a history, as a history of their own.
+// Extracts a few transactions as a self-contained history, for use in counterexamples.
 //
-// What they read must have been written: so those that wrote it are there, too, but only with their
-// writes. Whatever contradicts a level in an excerpt contradicts it in the whole, as the whole has
-// all that the excerpt has.
+// Every value that is read needs a writer, so the excerpt also includes those writers, with their
+// writes only. The full history contains everything in the excerpt, so a violation in the excerpt
+// is also a violation in the full history.
 #pragma once
 #include <map>
 #include <set>
@@ -13,11 +13,11 @@ namespace harness::transactions {
 
 class Excerpt {
  public:
-  // `wanted`: the transactions that are there with what they read.
+  // `wanted`: the transactions to include with their reads.
   Excerpt(const Steps& steps, const Versions& versions, std::span<const int32_t> wanted)
       : steps_(steps), versions_(versions), wanted_(wanted.begin(), wanted.end()) {}
 
-  // Return steps without those that found nothing in a range.
+  // Returns `steps` without the reads that stand for keys that a range query did not return.
   static Steps items(const Steps& steps) {
     Steps found = steps;
     found.ranges.clear();
@@ -37,10 +37,10 @@ class Excerpt {
     return found;
   }
 
-  // Return the other transactions that wrote what these read.
+  // Returns the other transactions that wrote what the wanted transactions read.
   std::vector<int32_t> sources() const {
     std::set<int32_t> found;
-    std::map<int32_t, std::set<Token>> others;  // by key: what was read, and has no known writer
+    std::map<int32_t, std::set<Token>> others;  // by key: values read that have no known writer
     auto visit = [&](int32_t t) {
       if (!wanted_.contains(t)) found.insert(t);
     };
@@ -55,7 +55,7 @@ class Excerpt {
         else if (steps_.what[step] == Step::read)
           others[key].insert(steps_.value[step]);
         else if (steps_.what[step] == Step::list && steps_.value[step] >= 0)
-          see(versions_.order[key], steps_.value[step], visit);
+          each_appender(versions_.order[key], steps_.value[step], visit);
         else if (steps_.what[step] == Step::list)
           for (Token element : steps_.contents(step)) others[key].insert(element);
       }
@@ -64,14 +64,16 @@ class Excerpt {
   }
 
   template <typename Visit>
-  void see(const std::vector<int32_t>& order, int64_t length, Visit visit) const {
+  void each_appender(const std::vector<int32_t>& order, int64_t length, Visit visit) const {
     for (int64_t i = 0; i < length; i++)
-      if (order[i] != NOBODY) visit(versions_.writer[order[i]]);
+      if (order[i] != NEVER_WRITTEN) visit(versions_.writer[order[i]]);
   }
 
-  // Transactions show the order of a list that two of them use only together with who read it.
+  // Returns the wanted transactions, plus the longest reader of each list that two of them access.
+  // Only that reader reveals the order of their appends.
   std::vector<int32_t> with_readers() const {
-    std::map<int32_t, int32_t> users;  // by list: the last transaction that uses it, -1 for several
+    // By list: the transaction that accesses it, or -1 for several.
+    std::map<int32_t, int32_t> users;
     for (int32_t t : wanted_)
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
         if (int32_t key = steps_.key[step]; steps_.appended[key]) {
@@ -105,8 +107,8 @@ class Excerpt {
         found.appended[key] = steps_.appended[steps_.key[step]];
         if (steps_.statement.empty()) continue;
         bool follows = steps_.begin_of(step) < step && wanted_.contains(t);
-        auto made = static_cast<uint32_t>(found.what.size()) - 1;
-        found.statement.push_back(follows ? found.statement.back() : made);
+        auto added = static_cast<uint32_t>(found.what.size()) - 1;
+        found.statement.push_back(follows ? found.statement.back() : added);
       }
       found.end();
     }

@@ -1,10 +1,11 @@
-// The order of real time between transactions that use the same key: one precedes those that begin
-// after it has ended. Two that only read the same version have no order by it.
+// Per-key real-time order: a transaction precedes those that access the same key and begin after it
+// has ended. Two transactions that only read the same version are not ordered.
 //
-// A point follows all that has ended, and precedes all that begins, so that edges are linear in the
-// steps. Transactions that read a version which is read again later must not precede its readers:
-// these have a point of their own until then. Two such versions at a time contradict each other, so
-// where there are several, one of them is enough to show it.
+// A junction (see dependencies.hpp) follows all transactions that have ended and precedes all that
+// begin later, so the number of edges is linear in the number of steps. Readers of a version that
+// is read again later must not precede those later readers, so they get a separate junction until
+// the last such read. Two such versions at the same time are already a contradiction, so edges from
+// one of them are enough to show it.
 #pragma once
 #include <map>
 
@@ -12,12 +13,12 @@
 
 namespace harness::transactions {
 
-// Return whether a serial execution keeps that order. `order`: of all transactions.
+// Returns whether the serial execution `order`, of all transactions, respects per-key real time.
 inline bool keeps_key_times(const Steps& steps, const Versions& versions,
                             std::span<const int32_t> order) {
-  // By key, of the transactions that follow: the earliest end from the next one that writes on, and
-  // that of those before it, which read the same version.
-  std::vector<int64_t> behind(steps.keys(), FOREVER), readers(steps.keys(), FOREVER);
+  // By key, over the transactions later in the order: `earliest_end` covers the next writer and
+  // everything after it, and `readers` covers the readers before that writer.
+  std::vector<int64_t> earliest_end(steps.keys(), FOREVER), readers(steps.keys(), FOREVER);
   std::vector<int32_t> wrote(steps.keys(), -1);
   for (size_t i = order.size(); i-- > 0;) {
     int32_t t = order[i];
@@ -26,19 +27,21 @@ inline bool keeps_key_times(const Steps& steps, const Versions& versions,
         if (writes == (steps.what[step] == Step::write || steps.what[step] == Step::append))
           visit(steps.key[step], versions.version[step]);
     };
-    bool keeps = true;
+    bool respected = true;
     each(true, [&](int32_t key, int32_t) {
       wrote[key] = t;
-      behind[key] = std::min(behind[key], std::exchange(readers[key], FOREVER));
-      keeps &= behind[key] >= steps.began[t];
+      earliest_end[key] = std::min(earliest_end[key], std::exchange(readers[key], FOREVER));
+      respected &= earliest_end[key] >= steps.began[t];
     });
-    each(true, [&](int32_t key, int32_t) { behind[key] = std::min(behind[key], steps.ended[t]); });
+    each(true, [&](int32_t key, int32_t) {
+      earliest_end[key] = std::min(earliest_end[key], steps.ended[t]);
+    });
     each(false, [&](int32_t key, int32_t version) {
-      if (wrote[key] == t || version == NOTHING_NEW) return;
-      keeps &= behind[key] >= steps.began[t];
+      if (wrote[key] == t || version == NOT_EXTERNAL) return;
+      respected &= earliest_end[key] >= steps.began[t];
       readers[key] = std::min(readers[key], steps.ended[t]);
     });
-    if (!keeps) return false;
+    if (!respected) return false;
   }
   return true;
 }
@@ -46,7 +49,8 @@ inline bool keeps_key_times(const Steps& steps, const Versions& versions,
 template <typename Add>
 class KeyTimes {
  public:
-  // `nodes`: the number of the next point, which is changed. `add`: called with each edge.
+  // `nodes` is the next free node id, and is incremented for each junction. `add` receives each
+  // edge.
   KeyTimes(const Steps& steps, const Versions& versions, int32_t& nodes, Add add)
       : steps_(steps),
         versions_(versions),
@@ -61,41 +65,41 @@ class KeyTimes {
   }
 
  private:
-  static constexpr int32_t CHANGED = NOTHING_NEW;
+  static constexpr int32_t CHANGED = NOT_EXTERNAL;
 
-  // `version`: that a transaction read of a key, or CHANGED if it wrote one.
+  // One transaction's access to a key. `version` is the version read, or CHANGED for a write.
   struct Use {
     int32_t key, transaction, version;
   };
 
-  struct Point {
+  struct Junction {
     int32_t node = -1;
-    bool precedes = false;  // a transaction: then no more may come before it
+    bool has_successor = false;  // if set, further predecessors need a new junction
   };
 
   const Steps& steps_;
   const Versions& versions_;
   int32_t& nodes_;
   Add add_;
-  std::vector<uint32_t> read_last_;  // by version: its last use by a transaction that only reads
+  std::vector<uint32_t> read_last_;  // by version: the index of its last read-only use
 
   std::vector<Use> all_uses() const {
     std::vector<Use> found;
-    std::vector<size_t> known(steps_.keys());  // by key: behind its last use
+    std::vector<size_t> last_use(steps_.keys());  // by key: 1 + the index of its last use
     for (int32_t t = 0; t < steps_.size(); t++) {
       if (!versions_.took_effect[t]) continue;
       for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
         int32_t key = steps_.key[step];
         bool writes = steps_.what[step] == Step::write || steps_.what[step] == Step::append;
         int32_t version = writes ? CHANGED : versions_.version[step];
-        if (!writes && (version == NOTHING_NEW || steps_.outcome[t] != Outcome::committed))
+        if (!writes && (version == NOT_EXTERNAL || steps_.outcome[t] != Outcome::committed))
           continue;
-        if (known[key] > 0 && found[known[key] - 1].transaction == t) {
-          if (writes) found[known[key] - 1].version = CHANGED;
+        if (last_use[key] > 0 && found[last_use[key] - 1].transaction == t) {
+          if (writes) found[last_use[key] - 1].version = CHANGED;
           continue;
         }
         found.push_back({key, t, version});
-        known[key] = found.size();
+        last_use[key] = found.size();
       }
     }
     return found;
@@ -114,7 +118,7 @@ class KeyTimes {
     return read_last_[use.version == INITIAL ? versions_.writer.size() + use.key : use.version];
   }
 
-  // `uses`: of one key, in the order in which the transactions began.
+  // Adds the edges for one key. `uses` is in the order in which the transactions began.
   void order(std::span<const Use> uses) {
     std::vector<std::pair<int64_t, uint32_t>> ends;
     for (uint32_t i = 0; i < uses.size(); i++) {
@@ -123,8 +127,8 @@ class KeyTimes {
         ends.push_back({steps_.ended[uses[i].transaction], i});
     }
     std::sort(ends.begin(), ends.end());
-    Point past;
-    std::map<int32_t, Point> read_again;  // by version
+    Junction past;
+    std::map<int32_t, Junction> read_again;  // by version
     size_t ended = 0;
     for (uint32_t i = 0; i < uses.size(); i++) {
       const Use& now = uses[i];
@@ -134,31 +138,31 @@ class KeyTimes {
         end(before.transaction, again ? read_again[before.version] : past);
       }
       begin(now.transaction, past);
-      for (auto& [version, point] : read_again) {
+      for (auto& [version, junction] : read_again) {
         if (version == now.version) continue;
-        begin(now.transaction, point);
+        begin(now.transaction, junction);
         break;
       }
-      auto its = read_again.find(now.version);
-      if (its == read_again.end() || read_last(now) != i) continue;
-      end(its->second.node, past);
-      read_again.erase(its);
+      auto entry = read_again.find(now.version);
+      if (entry == read_again.end() || read_last(now) != i) continue;
+      end(entry->second.node, past);
+      read_again.erase(entry);
     }
   }
 
-  void end(int32_t node, Point& point) {
-    if (point.node < 0 || point.precedes) {
+  void end(int32_t node, Junction& junction) {
+    if (junction.node < 0 || junction.has_successor) {
       int32_t next = nodes_++;
-      if (point.node >= 0) add_(point.node, next);
-      point = {next, false};
+      if (junction.node >= 0) add_(junction.node, next);
+      junction = {next, false};
     }
-    add_(node, point.node);
+    add_(node, junction.node);
   }
 
-  void begin(int32_t transaction, Point& point) {
-    if (point.node < 0) return;
-    add_(point.node, transaction);
-    point.precedes = true;
+  void begin(int32_t transaction, Junction& junction) {
+    if (junction.node < 0) return;
+    add_(junction.node, transaction);
+    junction.has_successor = true;
   }
 };
 

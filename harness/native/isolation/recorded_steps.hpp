@@ -1,6 +1,7 @@
-// What the steps of a transaction may be, wherever they are recorded: `[what, key, value]`.
+// Validates and interprets recorded micro-operations, `[what, key, value]`, to build `Steps`.
 //
-// A reader of texts and one of Python objects find their parts. All that these mean is said here.
+// The text parser and the reader of Python objects both use this class, so that they agree on what
+// a step means.
 #pragma once
 #include <set>
 #include <string_view>
@@ -9,32 +10,33 @@
 
 namespace harness::transactions {
 
-// A `Source` passes the parts of a step in their order:
-//   std::string_view what();              // empty if that is no text
+// A `Source` yields the parts of one step, in order:
+//   std::string_view what();                // empty if it is not a string
 //   Token key();
-//   bool is_list();                       // whether the value is one
-//   void list(Steps& steps, int32_t key); // pass the value, and add it as a list that was read
-//   Token value();                        // pass the value
-//   void skip();                          // the same, where it does not matter
-//   bool select(Select& found, bool known); // instead of key and value; false if it is none
+//   bool is_list();                         // whether the value is a list
+//   void list(Steps& steps, int32_t key);   // consumes the value and adds it as a list read
+//   Token value();                          // consumes the value
+//   void skip();                            // consumes and ignores the value
+//   bool select(Select& found, bool known); // replaces key and value; false if malformed
 class RecordedSteps {
  public:
   Steps steps;
 
-  // `initial`: what registers begin with. `whole`: keys that hold lists as one value.
+  // `initial`: the initial value of registers. `whole`: keys whose lists are opaque register
+  // values.
   RecordedSteps(Token initial, const std::set<int32_t>& whole) : initial_(initial), whole_(whole) {}
 
-  // A transaction that began and ended at positions in the history.
+  // Starts a transaction. `began` and `ended` are positions in the history.
   void begin(int32_t session, int64_t began, int64_t ended, Outcome outcome) {
     steps.begin(session, began, outcome == Outcome::committed ? ended : FOREVER, outcome);
   }
 
-  // The transaction that was begun last must be right.
-  void check(bool right) const {
-    if (!right) throw Malformed({steps.size() - 1});
+  // Reports the current transaction as malformed unless `is_valid`.
+  void check(bool is_valid) const {
+    if (!is_valid) throw Malformed({steps.size() - 1});
   }
 
-  // Add a step to the transaction that was begun last. `group`: each has keys of its own.
+  // Adds a step to the current transaction. Each `group` is a separate key space.
   template <typename Source>
   void add(Source& source, Token group) {
     std::string_view what = source.what();
@@ -44,15 +46,16 @@ class RecordedSteps {
     bool is_delete = what == "delete", is_write = what == "w" || what == "write" || is_delete;
     check(is_write || what == "append");
     Token written = source.value();
-    bool may_count = steps.outcome.back() != Outcome::aborted;
+    bool may_have_committed = steps.outcome.back() != Outcome::aborted;
     if (is_write && written == NIL)
-      check(initial_ == NIL);  // else nobody could tell what is left
+      check(initial_ == NIL);  // otherwise the state after a deletion is ambiguous
     else
-      check(!is_delete && written != NIL && !(is_write && may_count && written == initial_));
+      check(!is_delete && written != NIL &&
+            !(is_write && may_have_committed && written == initial_));
     steps.add(is_write ? Step::write : Step::append, key, written);
   }
 
-  // Return all steps that were added.
+  // Returns all steps that were added.
   Steps take() {
     if (!selects_.empty()) selects_.resolve(steps, keys_);
     return std::move(steps);
@@ -62,21 +65,21 @@ class RecordedSteps {
   Selects selects_;
   Token initial_;
   const std::set<int32_t>& whole_;
-  Numbers keys_;
+  TokenIds keys_;
 
-  // Keys that begin with a value would all be found.
+  // Range queries require a nil initial value, since otherwise every possible key would exist.
   template <typename Source>
   void add_select(Source& source, Token group) {
     Select found;
     bool is_known = steps.outcome.back() == Outcome::committed;
-    check(source.select(found, is_known) && found.has_found_what_it_asked_for() && initial_ == NIL);
+    check(source.select(found, is_known) && found.rows_match_query() && initial_ == NIL);
     if (is_known) selects_.add(steps, keys_, group, found);
   }
 
   template <typename Source>
   void add_read(Source& source, int32_t key) {
     if (steps.outcome.back() != Outcome::committed)
-      return source.skip();  // nobody knows the answer
+      return source.skip();  // the result of the read is unknown
     if (source.is_list() && !whole_.contains(key)) return source.list(steps, key);
     Token seen = source.value();
     if (initial_ != NIL) seen = seen == initial_ ? NIL : seen == NIL ? NOTHING : seen;

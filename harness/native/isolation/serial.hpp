@@ -1,12 +1,19 @@
-// Looks for a serial execution of transactions: one after the other, each of which reads what is
-// there.
+// Greedily searches for a serial execution, in which every transaction reads the current versions.
 //
-// Whether there is one is NP-complete in general (Papadimitriou 1979), but correct databases mostly
-// leave one that is found by execution: among the next transactions of all sessions, the one that
-// ended first and can run does. One that reads waits for the version that it read, one that writes
-// for all readers of the version before. Without times, the one that fewest others must precede
-// comes first. This takes a linear time, and no graph. If it does not get through, nothing is
-// known.
+// Deciding serializability is NP-complete (Papadimitriou 1979), but the history of a correct
+// database can usually just be scheduled. Among the next transactions of all sessions, the
+// scheduler runs the one that ended first and is not blocked. A reader is blocked until the version
+// that it read is current. A writer is blocked until all readers of the current version have run.
+// Without real time, the transaction with the shortest chain of predecessors runs first.
+//
+// Example, with transactions in the order in which they ended:
+//
+//   T1: write x=1   runs
+//   T2: write x=2   is blocked, because T3 has yet to read x=1
+//   T3: read x=1    runs, and wakes T2: the serial order is T1, T3, T2
+//
+// This takes about linear time and needs no graph. Success proves serializability. Failure proves
+// nothing, and the exact search in executions.hpp takes over.
 #pragma once
 #include <queue>
 #include <unordered_map>
@@ -15,64 +22,70 @@
 
 namespace harness::transactions {
 
-class Serial {
+class SerialScheduler {
  public:
-  // `timed`: whether the positions in the history are those of real time. `anyhow`: go on after a
-  // transaction that can't run, as if it had. `prompt`: do so before others that began after its
-  // end; else only when no other can run.
-  Serial(const Steps& steps, const Versions& versions, bool timed, bool anyhow = false,
-         bool prompt = false)
-      : steps_(steps), versions_(versions), timed_(timed), anyhow_(anyhow), prompt_(prompt) {
+  // - `timed`: whether positions in the history reflect real time.
+  // - `force_blocked`: execute a blocked transaction anyway instead of giving up.
+  // - `force_early`: do so before running any transaction that began after the blocked one ended,
+  //   rather than only when nothing else can run.
+  SerialScheduler(const Steps& steps, const Versions& versions, bool timed,
+                  bool force_blocked = false, bool force_early = false)
+      : steps_(steps),
+        versions_(versions),
+        timed_(timed),
+        force_blocked_(force_blocked),
+        force_early_(force_early) {
     count_readers();
     current_.resize(steps.keys());
     for (int32_t key = 0; key < steps.keys(); key++) current_[key] = slot(key, INITIAL);
-    line_up();
+    queue_sessions();
     run();
-    is_whole_ = !forced_ && order_.size() == expected_;
+    is_complete_ = !forced_ && order_.size() == expected_;
     respects_time_ = timed && ends_in_order();
   }
 
-  // Whether each transaction could run. The order of each session is respected, too.
-  bool is_whole() const { return is_whole_; }
-  bool respects_time() const { return respects_time_; }  // what had ended precedes what then began
+  // Returns whether every transaction ran without being forced. Session order is always respected.
+  bool is_complete() const { return is_complete_; }
+  bool respects_time() const { return respects_time_; }
 
   const std::vector<int32_t>& order() const { return order_; }
   std::vector<int32_t> take_order() { return std::move(order_); }
 
  private:
-  // With a transaction: its end, or how many precede it on the longest way that is known.
+  // (end time or depth, transaction). The depth is the length of the longest known chain of
+  // predecessors.
   using Priority = std::pair<int64_t, int32_t>;
 
-  static constexpr uint32_t LONG = 64;  // steps
+  static constexpr uint32_t LONG_TRANSACTION_STEPS = 64;
 
-  // The steps of a long transaction before which nothing held it up, for each reason to wait.
+  // How far a long transaction has been scanned without blocking, for each reason to block.
   struct Progress {
     uint32_t reads, appends, absences, writes;
-    std::unordered_map<int32_t, int32_t> own;  // by slot: how often it reads it
+    std::unordered_map<int32_t, int32_t> own;  // by slot: how often the transaction reads it
   };
 
   const Steps& steps_;
   const Versions& versions_;
   std::unordered_map<int32_t, Progress> progress_;  // by transaction
-  // Slots are versions, and after them the initial one of each key.
-  std::vector<int32_t> readers_;  // by slot: steps that have not read it yet
-  std::vector<int32_t> enough_;   // by slot: so few that one who waits for the others may go on
-  std::vector<int32_t> current_;  // by key
-  std::vector<int32_t> waiting_;  // by slot: the first transaction that waits for it, or -1
+  // A slot is a version id, extended by one id per key for its initial state.
+  std::vector<int32_t> readers_;         // by slot: the number of reads that have yet to run
+  std::vector<int32_t> wake_threshold_;  // by slot: wake waiters at this many pending reads
+  std::vector<int32_t> current_;         // by key
+  std::vector<int32_t> waiting_;         // by slot: the first transaction that waits for it, or -1
   std::vector<int32_t> next_waiting_, next_in_session_;
   std::vector<int64_t> priority_;
   std::vector<uint8_t> done_, parked_, released_;
   using Queue = std::priority_queue<Priority, std::vector<Priority>, std::greater<>>;
-  Queue ready_, blocked_;  // blocked: by readers of what they would replace
+  Queue ready_, blocked_;  // blocked: waiting for readers of a version they would replace
   std::vector<int32_t> order_;
   size_t expected_ = 0;
-  bool timed_, anyhow_, prompt_, forced_ = false, is_whole_, respects_time_;
+  bool timed_, force_blocked_, force_early_, forced_ = false, is_complete_, respects_time_;
 
   void run() {
     while (true) {
       while (!ready_.empty()) {
-        auto [known, t] = ready_.top();
-        if (prompt_ && !blocked_.empty() && blocked_.top().first < steps_.began[t]) {
+        auto [priority, t] = ready_.top();
+        if (force_early_ && !blocked_.empty() && blocked_.top().first < steps_.began[t]) {
           int32_t late = blocked_.top().second;
           blocked_.pop();
           if (parked_[late] && !done_[late]) force(late);
@@ -80,14 +93,15 @@ class Serial {
         }
         ready_.pop();
         if (done_[t] || parked_[t]) continue;
-        if (steps_.first[t + 1] - steps_.first[t] > LONG && waits_again(t)) continue;
-        if (!timed_ && find_depth(t) > known)
+        if (steps_.first[t + 1] - steps_.first[t] > LONG_TRANSACTION_STEPS && resume_waiting(t))
+          continue;
+        if (!timed_ && find_depth(t) > priority)
           ready_.push({priority_[t], t});
         else
           attempt(t);
       }
       while (!blocked_.empty() && done_[blocked_.top().second]) blocked_.pop();
-      if (!anyhow_ || blocked_.empty()) return;
+      if (!force_blocked_ || blocked_.empty()) return;
       force(blocked_.top().second);
     }
   }
@@ -100,16 +114,16 @@ class Serial {
     return steps_.what[step] == Step::write || steps_.what[step] == Step::append;
   }
 
-  // Call `visit(key, slot)` for each version that a transaction read.
+  // Calls `visit(key, slot)` for each version that `t` read, until `visit` returns false.
   template <typename Visit>
   bool each_read(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (!writes(step) && versions_.version[step] != NOTHING_NEW)
+      if (!writes(step) && versions_.version[step] != NOT_EXTERNAL)
         if (!visit(steps_.key[step], slot(steps_.key[step], versions_.version[step]))) return false;
     return true;
   }
 
-  // Call `visit(key, slot)` for each version that a transaction leaves.
+  // Calls `visit(key, slot)` for each final write of `t`, until `visit` returns false.
   template <typename Visit>
   bool each_write(int32_t t, Visit visit) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
@@ -121,13 +135,13 @@ class Serial {
   void count_readers() {
     readers_.assign(versions_.writer.size() + steps_.keys(), 0);
     waiting_.assign(readers_.size(), -1);
-    enough_.assign(readers_.size(), 0);
+    wake_threshold_.assign(readers_.size(), 0);
     for (int32_t t = 0; t < steps_.size(); t++)
       if (versions_.took_effect[t])
         each_read(t, [&](int32_t, int32_t read) { return ++readers_[read]; });
   }
 
-  // Return how many precede a transaction on the longest way, as far as they were executed.
+  // Updates and returns the depth of `t`, counting only predecessors that have run.
   int64_t find_depth(int32_t t) {
     int64_t& depth = priority_[t];
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
@@ -140,13 +154,15 @@ class Serial {
     return depth;
   }
 
-  // Return the element of a list that was read before one that was appended, or NOBODY.
+  // Returns the list element observed directly before the one that `step` appended, or
+  // NEVER_WRITTEN.
   int32_t append_before(uint32_t step) const {
-    int32_t place = versions_.place[versions_.version[step]];
-    return place == UNSEEN || place == 0 ? NOBODY : versions_.order[steps_.key[step]][place - 1];
+    int32_t position = versions_.position[versions_.version[step]];
+    return position == UNSEEN || position == 0 ? NEVER_WRITTEN
+                                               : versions_.order[steps_.key[step]][position - 1];
   }
 
-  void line_up() {
+  void queue_sessions() {
     int32_t count = steps_.size();
     next_waiting_.assign(count, -1);
     next_in_session_.assign(count, -1);
@@ -168,8 +184,8 @@ class Serial {
     for (int32_t t : heads) release(t, 0);
   }
 
-  // Let a transaction run. Those that follow one of unknown outcome need not wait for it. `depth`:
-  // how many precede it in its session.
+  // Makes `t` ready. If its outcome is unknown, its session successors are released too. `depth` is
+  // the minimum depth that its session implies.
   void release(int32_t t, int64_t depth) {
     for (; t >= 0; t = next_in_session_[t]) {
       released_[t] = 1;
@@ -186,7 +202,7 @@ class Serial {
       return blocked < 0;
     });
     if (!reads || !appends_follow(t, blocked)) return wait_for_writer(t, blocked);
-    if (int32_t seen = in_the_way(t); seen >= 0) return wait_for_others(t, seen, 0);
+    if (int32_t seen = blocking_version(t); seen >= 0) return wait_for_others(t, seen, 0);
     count_reads(t, -1);
     bool free = each_write(t, [&](int32_t key, int32_t) {
       if (readers_[current_[key]]) blocked = current_[key];
@@ -199,39 +215,41 @@ class Serial {
     wait_for_others(t, blocked, own);
   }
 
-  // A long transaction may wait for each of its steps in turn: so it goes on where it last waited.
-  // Return whether it waits. If not, `attempt` decides, as what was passed may have changed.
-  bool waits_again(int32_t t) {
+  // Resumes the scan of a long transaction where it last blocked. It may block once per step, so
+  // rescanning would be quadratic. Returns whether it blocks again. If not, `attempt` rechecks all
+  // steps, because the state may have changed since they were scanned.
+  bool resume_waiting(int32_t t) {
     uint32_t begin = steps_.first[t], end = steps_.first[t + 1];
     auto [at, is_new] = progress_.try_emplace(t, Progress{begin, begin, begin, begin, {}});
-    Progress& its = at->second;
-    for (; its.reads < end; its.reads++) {
-      if (writes(its.reads) || versions_.version[its.reads] == NOTHING_NEW) continue;
-      int32_t key = steps_.key[its.reads], read = slot(key, versions_.version[its.reads]);
+    Progress& progress = at->second;
+    for (; progress.reads < end; progress.reads++) {
+      if (writes(progress.reads) || versions_.version[progress.reads] == NOT_EXTERNAL) continue;
+      int32_t key = steps_.key[progress.reads], read = slot(key, versions_.version[progress.reads]);
       if (current_[key] != read) return wait_for_writer(t, read), true;
-      its.own[read]++;
+      progress.own[read]++;
     }
-    for (; its.appends < end; its.appends++)
-      if (int32_t needed = lacking(t, its.appends); needed >= 0)
+    for (; progress.appends < end; progress.appends++)
+      if (int32_t needed = missing_predecessor(t, progress.appends); needed >= 0)
         return wait_for_writer(t, needed), true;
-    for (; its.absences < end; its.absences++)
-      if (std::binary_search(versions_.open.begin(), versions_.open.end(), its.absences) &&
-          is_in_the_way(its.absences))
-        return wait_for_others(t, current_[steps_.key[its.absences]], 0), true;
-    for (; its.writes < end; its.writes++) {
-      int32_t now = current_[steps_.key[its.writes]];
-      if (writes(its.writes) && readers_[now] > 0 && readers_[now] > its.own[now])
-        return wait_for_others(t, now, its.own[now]), true;
+    for (; progress.absences < end; progress.absences++)
+      if (std::binary_search(versions_.ambiguous_reads.begin(), versions_.ambiguous_reads.end(),
+                             progress.absences) &&
+          blocks_empty_read(progress.absences))
+        return wait_for_others(t, current_[steps_.key[progress.absences]], 0), true;
+    for (; progress.writes < end; progress.writes++) {
+      int32_t now = current_[steps_.key[progress.writes]];
+      if (writes(progress.writes) && readers_[now] > 0 && readers_[now] > progress.own[now])
+        return wait_for_others(t, now, progress.own[now]), true;
     }
     progress_.erase(at);
     return false;
   }
 
-  // Wait until a version is replaced, or has no readers left but `own` steps of the transaction.
+  // Parks `t` until `version` is replaced, or its only pending reads are the `own` reads of `t`.
   void wait_for_others(int32_t t, int32_t version, int32_t own) {
     blocked_.push({priority_[t], t});
     park(t, version);
-    enough_[version] = std::max(enough_[version], own);
+    wake_threshold_[version] = std::max(wake_threshold_[version], own);
   }
 
   void count_reads(int32_t t, int32_t change) {
@@ -250,58 +268,62 @@ class Serial {
     done_[t] = 1;
     order_.push_back(t);
     count_reads(t, -1);
-    each_read(t,
-              [&](int32_t, int32_t read) { return readers_[read] > enough_[read] || wake(read); });
-    each_write(t, [&](int32_t key, int32_t made) {
-      return wake(std::exchange(current_[key], made)) && wake(made);
+    each_read(t, [&](int32_t, int32_t read) {
+      return readers_[read] > wake_threshold_[read] || wake(read);
+    });
+    each_write(t, [&](int32_t key, int32_t written) {
+      return wake(std::exchange(current_[key], written)) && wake(written);
     });
     if (steps_.has_ended(t)) release(next_in_session_[t], priority_[t] + 1);
   }
 
-  // Return a version that is there, though the transaction found nothing; or -1.
-  int32_t in_the_way(int32_t t) const {
+  // Returns a current version of a key in which `t` found nothing, or -1.
+  int32_t blocking_version(int32_t t) const {
     int32_t found = -1;
-    versions_.each_open(t, [&](uint32_t step) {
-      if (is_in_the_way(step)) found = current_[steps_.key[step]];
+    versions_.each_ambiguous_read(t, [&](uint32_t step) {
+      if (blocks_empty_read(step)) found = current_[steps_.key[step]];
     });
     return found;
   }
 
-  bool is_in_the_way(uint32_t step) const {
+  bool blocks_empty_read(uint32_t step) const {
     int32_t now = current_[steps_.key[step]];
     bool is_written = now < static_cast<int32_t>(versions_.writer.size());
     return is_written && !versions_.may_have_read(step, now);
   }
 
-  // Return whether what a transaction appends comes behind what was read before it. `blocked`: set
-  // to the version that is missing.
+  // Returns whether each append of `t` would land at its observed position. If not, sets `blocked`
+  // to the missing version.
   bool appends_follow(int32_t t, int32_t& blocked) const {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (int32_t needed = lacking(t, step); needed >= 0) return blocked = needed, false;
+      if (int32_t needed = missing_predecessor(t, step); needed >= 0)
+        return blocked = needed, false;
     return true;
   }
 
-  // Return the version that is missing for a step to append behind it; or -1.
-  int32_t lacking(int32_t t, uint32_t step) const {
+  // Returns the version that must be current before `step` can append, or -1 if it can append now.
+  int32_t missing_predecessor(int32_t t, uint32_t step) const {
     if (steps_.what[step] != Step::append) return -1;
-    int32_t key = steps_.key[step], place = versions_.place[versions_.version[step]];
+    int32_t key = steps_.key[step], position = versions_.position[versions_.version[step]];
     const std::vector<int32_t>& order = versions_.order[key];
-    auto before = place == UNSEEN ? static_cast<int32_t>(order.size()) - 1 : place - 1;
+    auto before = position == UNSEEN ? static_cast<int32_t>(order.size()) - 1 : position - 1;
     int32_t needed = slot(key, before < 0 ? INITIAL : order[before]), now = current_[key];
-    bool is_later = place == UNSEEN && now < static_cast<int32_t>(versions_.writer.size()) &&
-                    versions_.place[now] == UNSEEN;
-    return now == needed || is_later || writes_it(order, before, t) ? -1 : needed;
+    bool is_later = position == UNSEEN && now < static_cast<int32_t>(versions_.writer.size()) &&
+                    versions_.position[now] == UNSEEN;
+    return now == needed || is_later || is_appended_by(order, before, t) ? -1 : needed;
   }
 
-  bool writes_it(const std::vector<int32_t>& order, int32_t place, int32_t t) const {
-    return place >= 0 && order[place] != NOBODY && versions_.writer[order[place]] == t;
+  bool is_appended_by(const std::vector<int32_t>& order, int32_t position, int32_t t) const {
+    return position >= 0 && order[position] != NEVER_WRITTEN &&
+           versions_.writer[order[position]] == t;
   }
 
-  // The version is not there yet: its writer comes first. If it was there before, nothing helps.
+  // Parks `t` until `version` is written, and lets the writer inherit the priority of `t`. If the
+  // version has already been replaced, `t` can never run.
   void wait_for_writer(int32_t t, int32_t version) {
     bool is_written = version >= 0 && version < static_cast<int32_t>(versions_.writer.size());
     if (!is_written || done_[versions_.writer[version]]) {
-      if (anyhow_) return force(t);
+      if (force_blocked_) return force(t);
       ready_ = {};
       return;
     }
@@ -328,7 +350,7 @@ class Serial {
   }
 
   bool ends_in_order() const {
-    int64_t earliest = FOREVER;  // end of those that follow
+    int64_t earliest = FOREVER;  // the earliest end among the later transactions
     for (size_t i = order_.size(); i-- > 0;) {
       if (earliest < steps_.began[order_[i]]) return false;
       earliest = std::min(earliest, steps_.ended[order_[i]]);

@@ -1,48 +1,50 @@
-// An order of nodes that is kept right while edges are added and the last ones are taken back
-// (Pearce & Kelly 2007): an edge that points backward moves only nodes between its ends.
+// Maintains a topological order while edges are added, and removed in reverse order (Pearce & Kelly
+// 2007). An edge that points backward moves only nodes between its endpoints.
 #pragma once
 #include "isolation/digraph.hpp"
 
 namespace harness {
 
-class Topological {
+class TopologicalOrder {
  public:
-  // `order`: in which the edges of `graph` of some kinds, which stay, point forward.
-  Topological(std::span<const Edge> edges, const Digraph& graph, uint8_t kinds,
-              std::vector<int32_t> order)
+  // `order` must be a topological order for the edges of `graph` that match `kinds`. Those edges
+  // are permanent.
+  TopologicalOrder(std::span<const Edge> edges, const Digraph& graph, uint8_t kinds,
+                   std::vector<int32_t> order)
       : graph_(graph),
-        back_(graph.size(), reversed(edges)),
+        reversed_(graph.size(), reversed(edges)),
         kinds_(kinds),
-        at_(std::move(order)),
-        place_(graph.size()),
+        order_(std::move(order)),
+        position_(graph.size()),
         out_(graph.size()),
         in_(graph.size()),
-        came_(graph.size(), -1) {
-    for (size_t i = 0; i < at_.size(); i++) place_[at_[i]] = static_cast<int32_t>(i);
+        parent_(graph.size(), -1) {
+    for (size_t i = 0; i < order_.size(); i++) position_[order_[i]] = static_cast<int32_t>(i);
   }
 
-  const std::vector<int32_t>& order() const { return at_; }
-  int32_t place(int32_t node) const { return place_[node]; }
+  const std::vector<int32_t>& order() const { return order_; }
+  int32_t position(int32_t node) const { return position_[node]; }
   size_t added() const { return added_.size(); }
-  int64_t work() const { return work_; }  // nodes that were looked at
+  int64_t work() const { return work_; }  // nodes visited so far
 
-  // A node on a path, and what caused the edge from there to the next one; -1: it was there before.
-  struct Passed {
+  // A node on a path, and the cause of the edge that leaves it, or -1 for a permanent edge.
+  struct PathStep {
     int32_t node, cause;
   };
 
-  // Add an edge. Where it would close a cycle it is not added, and the path back is returned.
-  std::vector<Passed> add(int32_t from, int32_t to, int32_t cause) {
+  // Adds an edge and returns an empty vector. If the edge would close a cycle, it is not added, and
+  // the rest of the cycle is returned.
+  std::vector<PathStep> add(int32_t from, int32_t to, int32_t cause) {
     if (from == to) return {{from, cause}};
-    if (place_[from] > place_[to]) {
+    if (position_[from] > position_[to]) {
       std::vector<int32_t> after, before;
-      bool is_cyclic = reach(to, from, place_[from], after);
+      bool is_cyclic = reach(to, from, position_[from], after);
       work_ += static_cast<int64_t>(after.size());
       if (is_cyclic) return path(to, from, after);
-      for (int32_t node : after) came_[node] = -1;
-      reach_back(from, place_[to], before);
+      for (int32_t node : after) parent_[node] = -1;
+      reach_back(from, position_[to], before);
       work_ += static_cast<int64_t>(before.size());
-      move(before, after);
+      reorder(before, after);
     }
     out_[from].push_back({to, cause});
     in_[to].push_back({from, cause});
@@ -50,8 +52,8 @@ class Topological {
     return {};
   }
 
-  // Take back all edges but the first ones that were added. The order stays: it is right for fewer.
-  void keep(size_t count) {
+  // Removes all but the first `count` added edges. The order remains valid for the smaller graph.
+  void truncate(size_t count) {
     for (; added_.size() > count; added_.pop_back()) {
       out_[added_.back().first].pop_back();
       in_[added_.back().second].pop_back();
@@ -59,18 +61,18 @@ class Topological {
   }
 
  private:
-  struct Extra {
+  struct AddedEdge {
     int32_t node, cause;
   };
 
   const Digraph& graph_;
-  Digraph back_;
+  Digraph reversed_;
   uint8_t kinds_;
-  std::vector<int32_t> at_, place_;
-  std::vector<std::vector<Extra>> out_, in_;
+  std::vector<int32_t> order_, position_;
+  std::vector<std::vector<AddedEdge>> out_, in_;
   std::vector<std::pair<int32_t, int32_t>> added_;
   int64_t work_ = 0;
-  std::vector<int32_t> came_;  // while a path is looked for: from where
+  std::vector<int32_t> parent_;  // by node: its predecessor in the current search, or -1
 
   static std::vector<Edge> reversed(std::span<const Edge> edges) {
     std::vector<Edge> found;
@@ -79,75 +81,75 @@ class Topological {
     return found;
   }
 
-  // Collect what follows a node up to a place; return whether that has `end`.
+  // Collects the nodes reachable from `start` up to position `until`. Returns whether `end` is one.
   bool reach(int32_t start, int32_t end, int32_t until, std::vector<int32_t>& found) {
-    came_[start] = start;
+    parent_[start] = start;
     found.push_back(start);
     for (size_t i = 0; i < found.size(); i++) {
       int32_t node = found[i];
       bool arrived = false;
       auto visit = [&](int32_t to) {
-        if (place_[to] > until || came_[to] >= 0) return;
-        came_[to] = node;
+        if (position_[to] > until || parent_[to] >= 0) return;
+        parent_[to] = node;
         found.push_back(to);
         arrived |= to == end;
       };
       graph_.each(node, [&](int32_t to, uint8_t kinds) {
         if (kinds & kinds_) visit(to);
       });
-      for (const Extra& extra : out_[node]) visit(extra.node);
+      for (const AddedEdge& edge : out_[node]) visit(edge.node);
       if (arrived) return true;
     }
     return false;
   }
 
   void reach_back(int32_t start, int32_t from, std::vector<int32_t>& found) {
-    came_[start] = start;
+    parent_[start] = start;
     found.push_back(start);
     for (size_t i = 0; i < found.size(); i++) {
       auto visit = [&](int32_t to) {
-        if (place_[to] < from || came_[to] >= 0) return;
-        came_[to] = to;
+        if (position_[to] < from || parent_[to] >= 0) return;
+        parent_[to] = to;
         found.push_back(to);
       };
-      back_.each(found[i], [&](int32_t to, uint8_t kinds) {
+      reversed_.each(found[i], [&](int32_t to, uint8_t kinds) {
         if (kinds & kinds_) visit(to);
       });
-      for (const Extra& extra : in_[found[i]]) visit(extra.node);
+      for (const AddedEdge& edge : in_[found[i]]) visit(edge.node);
     }
-    for (int32_t node : found) came_[node] = -1;
+    for (int32_t node : found) parent_[node] = -1;
   }
 
-  // Put some nodes before others, into the places that they all have now.
-  void move(std::vector<int32_t>& before, std::vector<int32_t>& after) {
-    auto earlier = [&](int32_t a, int32_t b) { return place_[a] < place_[b]; };
+  // Moves the nodes in `before` ahead of those in `after`, reusing the positions that they occupy.
+  void reorder(std::vector<int32_t>& before, std::vector<int32_t>& after) {
+    auto earlier = [&](int32_t a, int32_t b) { return position_[a] < position_[b]; };
     std::sort(before.begin(), before.end(), earlier);
     std::sort(after.begin(), after.end(), earlier);
-    std::vector<int32_t> nodes = before, places;
+    std::vector<int32_t> nodes = before, positions;
     nodes.insert(nodes.end(), after.begin(), after.end());
-    for (int32_t node : nodes) places.push_back(place_[node]);
-    std::sort(places.begin(), places.end());
+    for (int32_t node : nodes) positions.push_back(position_[node]);
+    std::sort(positions.begin(), positions.end());
     for (size_t i = 0; i < nodes.size(); i++) {
-      place_[nodes[i]] = places[i];
-      at_[places[i]] = nodes[i];
+      position_[nodes[i]] = positions[i];
+      order_[positions[i]] = nodes[i];
     }
   }
 
-  std::vector<Passed> path(int32_t start, int32_t end, const std::vector<int32_t>& seen) {
-    std::vector<Passed> found{{end, -1}};
-    for (int32_t node = end; node != start; node = came_[node])
-      found.push_back({came_[node], cause(came_[node], node)});
-    for (int32_t node : seen) came_[node] = -1;
+  std::vector<PathStep> path(int32_t start, int32_t end, const std::vector<int32_t>& seen) {
+    std::vector<PathStep> found{{end, -1}};
+    for (int32_t node = end; node != start; node = parent_[node])
+      found.push_back({parent_[node], cause(parent_[node], node)});
+    for (int32_t node : seen) parent_[node] = -1;
     return found;
   }
 
   int32_t cause(int32_t from, int32_t to) const {
-    bool was_there = false;
+    bool is_fixed = false;
     graph_.each(from,
-                [&](int32_t node, uint8_t kinds) { was_there |= node == to && (kinds & kinds_); });
-    if (was_there) return -1;
-    for (const Extra& extra : out_[from])
-      if (extra.node == to) return extra.cause;
+                [&](int32_t node, uint8_t kinds) { is_fixed |= node == to && (kinds & kinds_); });
+    if (is_fixed) return -1;
+    for (const AddedEdge& edge : out_[from])
+      if (edge.node == to) return edge.cause;
     return -1;
   }
 };

@@ -1,10 +1,11 @@
-// Who wrote what each transaction read, and what no order of transactions explains.
+// Resolves each read to the write that it saw, and detects the anomalies that no transaction order
+// can explain (Adya 1999; Kingsbury & Alvaro 2020, Elle).
 //
-// Each value is written once to a key, so that a read tells its writer. Steps are sorted by key in
-// linear time first: the values of one key fit into the cache, which those of all keys do not.
+// Each value is written to a key at most once, so a read identifies its writer. A read that finds
+// nothing is the exception: it may have seen the initial state or any deletion of the key.
 //
-// Who finds nothing may have seen the initial state, or any version that removed the key.
-// Anomalies by Adya 1999; Kingsbury & Alvaro 2020 (Elle).
+// Steps are first sorted by key in linear time, because the values of one key fit in the CPU cache
+// and the values of all keys do not.
 #pragma once
 #include <array>
 #include <map>
@@ -15,10 +16,10 @@
 
 namespace harness::transactions {
 
-constexpr int32_t INITIAL = -1;      // the version before all writes
-constexpr int32_t NOBODY = -2;       // a version that was never written
-constexpr int32_t NOTHING_NEW = -3;  // of steps: they say nothing about other transactions
-constexpr int32_t SEVERAL = -4;      // any of several versions, see `open`
+constexpr int32_t INITIAL = -1;        // the version before all writes
+constexpr int32_t NEVER_WRITTEN = -2;  // a version that was never written
+constexpr int32_t NOT_EXTERNAL = -3;   // the step says nothing about other transactions
+constexpr int32_t SEVERAL = -4;        // one of several versions; see `ambiguous_reads`
 constexpr int32_t UNSEEN = std::numeric_limits<int32_t>::max();
 
 enum class Anomaly : uint8_t {
@@ -37,30 +38,31 @@ enum class Anomaly : uint8_t {
 
 class Versions {
  public:
-  // by step: the version that it read from another transaction, or wrote; or NOTHING_NEW
+  // by step: the version that it wrote or read from another transaction, or NOT_EXTERNAL
   std::vector<int32_t> version;
-  // by version; those of a key follow each other from `first` on
+  // by key: the id of its first version; the versions of a key are contiguous
   std::vector<uint32_t> first;
-  std::vector<int32_t> writer;  // the transaction
-  std::vector<uint8_t> last;    // whether its writer did not write the key again
-  std::vector<int32_t> place;   // in `order`, UNSEEN where nobody read it
-  // by key: the longest list that was read, with what was aborted or never written
+  // by version
+  std::vector<int32_t> writer;    // the transaction
+  std::vector<uint8_t> last;      // whether it is its writer's final write to the key
+  std::vector<int32_t> position;  // its index in `order`, or UNSEEN if no read includes it
+  // by key: the versions of the longest list read, including aborted and never-written elements
   std::vector<std::vector<int32_t>> order;
-  // by transaction: aborted ones did not; those of unknown outcome if somebody saw their writes
+  // by transaction: whether it committed, or has an unknown outcome and its writes were observed
   std::vector<uint8_t> took_effect;
-  // The steps that may have read any of several versions, in their order. For each, `version` is
-  // NOTHING_NEW.
-  std::vector<uint32_t> open;
-  // The transactions that show the first anomaly of each kind; none if there is none.
+  // The steps that may have read one of several versions, in ascending order. Their `version` is
+  // NOT_EXTERNAL.
+  std::vector<uint32_t> ambiguous_reads;
+  // By kind of anomaly: the transactions involved in its first occurrence, if any.
   std::array<std::vector<int32_t>, static_cast<size_t>(Anomaly::count)> anomalies;
 
   explicit Versions(const Steps& steps) : steps_(steps) {
     sort_by_key();
-    version.assign(steps.what.size(), NOTHING_NEW);
+    version.assign(steps.what.size(), NOT_EXTERNAL);
     reserve();
     first.push_back(0);
     order.resize(steps.keys());
-    faults_.resize(steps.keys());
+    bad_elements_.resize(steps.keys());
     for (Outcome outcome : steps.outcome) took_effect.push_back(outcome == Outcome::committed);
     for (int32_t key = 0; key < steps.keys(); key++) resolve(key);
     by_key_ = std::vector<uint32_t>();  // `= {}` would keep the memory
@@ -76,28 +78,29 @@ class Versions {
     wrote_ = std::vector<int64_t>();
   }
 
-  // The first transaction that had read a version, INITIAL included, before it wrote the next one.
+  // Returns the first transaction that read version `of` (or INITIAL) and then wrote the key, or
+  // -1.
   int32_t overwriter(int32_t key, int32_t of) const {
     return of == INITIAL ? first_overwriter_[key] : overwriter_[of];
   }
 
   bool has_removals() const {
-    return std::any_of(wrote_it_.begin(), wrote_it_.end(),
+    return std::any_of(write_step_.begin(), write_step_.end(),
                        [&](uint32_t step) { return steps_.value[step] == NIL; });
   }
-  bool is_removal(int32_t which) const { return steps_.value[wrote_it_[which]] == NIL; }
-  uint32_t step_of(int32_t which) const { return wrote_it_[which]; }
+  bool is_removal(int32_t version_id) const { return steps_.value[write_step_[version_id]] == NIL; }
+  uint32_t step_of(int32_t version_id) const { return write_step_[version_id]; }
 
-  // Call `visit` with each step of a transaction that read a known version of another one, or
-  // INITIAL; with none if it took no effect.
+  // Calls `visit` with each external read of `t`: a step that read INITIAL or a known version of
+  // another transaction. Does nothing if `t` did not take effect.
   template <typename Visit>
   void each_read(int32_t t, Visit visit) const {
     if (!took_effect[t]) return;
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (!writes(step) && version[step] != NOTHING_NEW) visit(step);
+      if (!writes(step) && version[step] != NOT_EXTERNAL) visit(step);
   }
 
-  // The same for the steps that wrote or appended.
+  // Like `each_read`, for writes and appends.
   template <typename Visit>
   void each_write(int32_t t, Visit visit) const {
     if (!took_effect[t]) return;
@@ -105,22 +108,23 @@ class Versions {
       if (writes(step)) visit(step);
   }
 
-  // Call `visit` with each step of a transaction that may have read any of several versions.
+  // Calls `visit` with each ambiguous read of `t`.
   template <typename Visit>
-  void each_open(int32_t t, Visit visit) const {
-    if (open.empty()) return;
-    for (auto at = std::lower_bound(open.begin(), open.end(), steps_.first[t]);
-         at != open.end() && *at < steps_.first[t + 1]; ++at)
+  void each_ambiguous_read(int32_t t, Visit visit) const {
+    if (ambiguous_reads.empty()) return;
+    for (auto at =
+             std::lower_bound(ambiguous_reads.begin(), ambiguous_reads.end(), steps_.first[t]);
+         at != ambiguous_reads.end() && *at < steps_.first[t + 1]; ++at)
       visit(*at);
   }
 
-  // Whether such a step may have read a version, INITIAL included.
-  bool may_have_read(uint32_t step, int32_t which) const {
-    return which == INITIAL || steps_.may_miss(step, steps_.value[wrote_it_[which]]);
+  // Returns whether an ambiguous read may have seen a version, which may be INITIAL.
+  bool may_have_read(uint32_t step, int32_t version_id) const {
+    return version_id == INITIAL || steps_.may_miss(step, steps_.value[write_step_[version_id]]);
   }
 
-  // Call `visit` with each version, but INITIAL, that such a step of a transaction may have read.
-  // Of a step that removes the key: those that removed it, too.
+  // Calls `visit` with each version other than INITIAL that an ambiguous read of `t` may have seen.
+  // For a step that deletes the key, those are the other deletions.
   template <typename Visit>
   void each_candidate(int32_t t, uint32_t step, Visit visit) const {
     int32_t key = steps_.key[step];
@@ -130,60 +134,61 @@ class Versions {
         visit(static_cast<int32_t>(each));
   }
 
-  // Call `visit` with each transaction that wrote one of some values to a key, or tried to.
+  // Calls `visit` with each transaction that wrote, or tried to write, one of `values` to `key`.
   template <typename Visit>
   void each_writer(int32_t key, const std::set<Token>& values, Visit visit) const {
     for (uint32_t each = first[key]; each < first[key + 1]; each++)
-      if (values.contains(steps_.value[wrote_it_[each]])) visit(writer[each]);
+      if (values.contains(steps_.value[write_step_[each]])) visit(writer[each]);
   }
 
   std::span<const int32_t> writers(int32_t key) const {
     return {writer.data() + first[key], first[key + 1] - first[key]};
   }
 
-  // Return the last version of a key that a transaction wrote, or -1.
+  // Returns the last version of `key` that `t` wrote, or -1.
   int32_t wrote(int32_t t, int32_t key) const {
-    auto its = writers(key);
-    auto at = std::upper_bound(its.begin(), its.end(), t);
-    if (at == its.begin() || *(at - 1) != t) return -1;
-    return static_cast<int32_t>(first[key] + (at - its.begin()) - 1);
+    auto key_writers = writers(key);
+    auto at = std::upper_bound(key_writers.begin(), key_writers.end(), t);
+    if (at == key_writers.begin() || *(at - 1) != t) return -1;
+    return static_cast<int32_t>(first[key] + (at - key_writers.begin()) - 1);
   }
 
  private:
-  // Places in a list: of the first element that nobody wrote, or that is there twice; of the first
-  // one that was aborted.
-  struct Faults {
-    int32_t untrue = UNSEEN, aborted = UNSEEN;
+  // Indexes in a list: the first element that is duplicated or was never written, and the first
+  // element from an aborted transaction.
+  struct BadElements {
+    int32_t invalid = UNSEEN, aborted = UNSEEN;
   };
 
   const Steps& steps_;
-  std::vector<uint32_t> by_key_, first_by_key_;  // steps
+  std::vector<uint32_t> by_key_, first_by_key_;  // step ids sorted by key; the start of each key
   std::vector<int32_t> transaction_;             // by step
-  std::vector<Faults> faults_;                   // by key, of `order`
+  std::vector<BadElements> bad_elements_;        // by key, for its list in `order`
   std::vector<int32_t> overwriter_, first_overwriter_;
-  // What one key has been, and its versions of unknown outcome.
-  struct Life {
-    bool is_removed = false, has_others = false;  // others: values that are no numbers
-    Token least = NIL, most = NIL;
-    std::vector<int32_t> unsure;
+  // The range of values that one key has held, and its versions of unknown outcome.
+  struct KeySummary {
+    bool is_removed = false, has_non_numbers = false;
+    Token min_value = NIL, max_value = NIL;
+    std::vector<int32_t> unknown;
   };
-  std::optional<Life> life_;           // of the key that is looked at, once somebody asks
-  std::vector<int32_t> slots_;         // versions of one key, by a hash of their values
-  std::vector<uint32_t> wrote_it_;     // the step of each version
-  std::vector<int64_t> read_, wrote_;  // by key: the last step of a transaction that did
+  std::optional<KeySummary> summary_;  // for the current key; computed on demand
+  std::vector<int32_t> slots_;         // a hash table of the current key's versions, by value
+  std::vector<uint32_t> write_step_;   // by version
+  // By key: the step that read it, and the last step that wrote it.
+  std::vector<int64_t> read_, wrote_;
 
-  void note(Anomaly anomaly, std::vector<int32_t> transactions) {
+  void report(Anomaly anomaly, std::vector<int32_t> transactions) {
     auto& known = anomalies[static_cast<size_t>(anomaly)];
     if (known.empty()) known = std::move(transactions);
   }
 
-  // Columns that grow are copied to new pages again and again. Pages that are not used cost
-  // nothing.
+  // Reserves the upper bound, because a growing column is copied repeatedly, while untouched pages
+  // cost no memory.
   void reserve() {
-    size_t most = steps_.what.size();
-    for (auto* column : {&writer, &place}) column->reserve(most);
-    wrote_it_.reserve(most);
-    last.reserve(most);
+    size_t capacity = steps_.what.size();
+    for (auto* column : {&writer, &position}) column->reserve(capacity);
+    write_step_.reserve(capacity);
+    last.reserve(capacity);
     took_effect.reserve(steps_.size());
   }
 
@@ -213,88 +218,90 @@ class Versions {
 
   size_t slot(Token value) const {
     size_t mask = slots_.size() - 1, at = mix(static_cast<uint64_t>(value)) & mask;
-    while (slots_[at] >= 0 && steps_.value[wrote_it_[slots_[at]]] != value) at = (at + 1) & mask;
+    while (slots_[at] >= 0 && steps_.value[write_step_[slots_[at]]] != value) at = (at + 1) & mask;
     return at;
   }
 
-  // Return the version with a value that was read: so its writer took effect.
+  // Returns the version with a value that was read, and marks its writer as having taken effect.
   int32_t source(Token value) {
     int32_t found = value == NOTHING ? -1 : slots_[slot(value)];
-    if (found < 0) return NOBODY;
+    if (found < 0) return NEVER_WRITTEN;
     if (steps_.outcome[writer[found]] == Outcome::unknown) took_effect[writer[found]] = 1;
     return found;
   }
 
   void resolve(int32_t key) {
-    auto its = steps_of(key);
-    size_t count =
-        std::count_if(its.begin(), its.end(), [&](uint32_t step) { return writes(step); });
+    auto key_steps = steps_of(key);
+    size_t count = std::count_if(key_steps.begin(), key_steps.end(),
+                                 [&](uint32_t step) { return writes(step); });
     size_t capacity = 4;
     while (capacity < 2 * count) capacity *= 2;
     slots_.assign(capacity, -1);
-    for (uint32_t step : its)
+    for (uint32_t step : key_steps)
       if (writes(step)) add_write(key, step);
     first.push_back(static_cast<uint32_t>(writer.size()));
-    life_.reset();
-    for (uint32_t step : its)
+    summary_.reset();
+    for (uint32_t step : key_steps)
       if (steps_.what[step] == Step::read) version[step] = read_register(key, step);
     if (!steps_.appended[key]) return;
     for (Token element : steps_.longest[key].elements) order[key].push_back(source(element));
-    faults_[key] = faults(order[key]);
-    place_appends(key);
-    for (uint32_t step : its)
-      if (steps_.what[step] == Step::list && steps_.value[step] < 0) check_odd(key, step);
+    bad_elements_[key] = find_bad_elements(order[key]);
+    position_appends(key);
+    for (uint32_t step : key_steps)
+      if (steps_.what[step] == Step::list && steps_.value[step] < 0) check_irregular(key, step);
   }
 
   void add_write(int32_t key, uint32_t step) {
     int32_t t = transaction_[step];
     if (steps_.appended[key] && steps_.what[step] == Step::write)
       throw Malformed({appender(key), t});
-    auto made = static_cast<int32_t>(writer.size());
-    if (steps_.value[step] != NIL) index(t, steps_.value[step], made);
-    if (made > static_cast<int32_t>(first[key]) && writer.back() == t) last.back() = 0;
+    auto new_version = static_cast<int32_t>(writer.size());
+    if (steps_.value[step] != NIL) index(t, steps_.value[step], new_version);
+    if (new_version > static_cast<int32_t>(first[key]) && writer.back() == t) last.back() = 0;
     writer.push_back(t);
     last.push_back(1);
-    place.push_back(UNSEEN);
-    wrote_it_.push_back(step);
-    version[step] = made;
+    position.push_back(UNSEEN);
+    write_step_.push_back(step);
+    version[step] = new_version;
   }
 
-  void index(int32_t t, Token value, int32_t made) {
+  void index(int32_t t, Token value, int32_t new_version) {
     bool aborted = steps_.outcome[t] == Outcome::aborted;
     size_t at = slot(value);
     if (slots_[at] >= 0 && !aborted) {  // aborted transactions may have tried the same value
       int32_t other = writer[slots_[at]];
       if (steps_.outcome[other] != Outcome::aborted) throw Malformed({other, t});
     }
-    if (slots_[at] < 0 || !aborted) slots_[at] = made;
+    if (slots_[at] < 0 || !aborted) slots_[at] = new_version;
   }
 
-  Life life(int32_t key) const {
-    Life found;
+  KeySummary summarize(int32_t key) const {
+    KeySummary found;
     for (uint32_t each = first[key]; each < first[key + 1]; each++) {
       Outcome outcome = steps_.outcome[writer[each]];
       if (!last[each] || outcome == Outcome::aborted) continue;
-      if (outcome == Outcome::unknown) found.unsure.push_back(static_cast<int32_t>(each));
-      Token value = steps_.value[wrote_it_[each]];
+      if (outcome == Outcome::unknown) found.unknown.push_back(static_cast<int32_t>(each));
+      Token value = steps_.value[write_step_[each]];
       found.is_removed |= value == NIL;
-      found.has_others |= value % 2 != 0 || value == EMPTY;
+      found.has_non_numbers |= value % 2 != 0 || value == EMPTY;
       if (value == NIL) continue;
-      found.least = found.least == NIL ? value : std::min(found.least, value);
-      found.most = std::max(found.most, value);
+      found.min_value = found.min_value == NIL ? value : std::min(found.min_value, value);
+      found.max_value = std::max(found.max_value, value);
     }
     return found;
   }
 
-  // Return the version that a step may have read which found nothing. Those of unknown outcome take
-  // part: nobody read anything else of them, so that they may come last.
+  // Resolves a read that found nothing, to INITIAL or SEVERAL. Writers of unknown outcome that
+  // could explain the read are assumed to have taken effect. That is harmless: if no other read saw
+  // them, they can be ordered last.
   int32_t read_nothing(uint32_t step) {
-    if (!life_) life_ = life(steps_.key[step]);
+    if (!summary_) summary_ = summarize(steps_.key[step]);
     Range range = steps_.is_outside(step) ? steps_.ranges[steps_.value[step] - MISSED] : Range();
-    bool is_inside = range.is_open() || life_->least == NIL ||
-                     (!life_->has_others && range.has(life_->least) && range.has(life_->most));
-    if (!life_->is_removed && is_inside) return INITIAL;
-    std::erase_if(life_->unsure, [&](int32_t each) {
+    bool is_inside = range.is_open() || summary_->min_value == NIL ||
+                     (!summary_->has_non_numbers && range.has(summary_->min_value) &&
+                      range.has(summary_->max_value));
+    if (!summary_->is_removed && is_inside) return INITIAL;
+    std::erase_if(summary_->unknown, [&](int32_t each) {
       if (may_have_read(step, each)) took_effect[writer[each]] = 1;
       return took_effect[writer[each]];
     });
@@ -318,58 +325,61 @@ class Versions {
 
   // --- lists
 
-  Faults faults(std::span<const int32_t> seen) const {
-    Faults found;
-    std::vector<std::pair<int32_t, int32_t>> places;
-    for (size_t i = 0; i < seen.size(); i++) places.push_back({seen[i], static_cast<int32_t>(i)});
-    std::sort(places.begin(), places.end());
-    for (size_t i = 0; i < places.size(); i++) {
-      auto [version, its] = places[i];
-      if (version == NOBODY || (i > 0 && places[i - 1].first == version))
-        found.untrue = std::min(found.untrue, its);
+  BadElements find_bad_elements(std::span<const int32_t> seen) const {
+    BadElements found;
+    std::vector<std::pair<int32_t, int32_t>> positions;
+    for (size_t i = 0; i < seen.size(); i++)
+      positions.push_back({seen[i], static_cast<int32_t>(i)});
+    std::sort(positions.begin(), positions.end());
+    for (size_t i = 0; i < positions.size(); i++) {
+      auto [version, index] = positions[i];
+      if (version == NEVER_WRITTEN || (i > 0 && positions[i - 1].first == version))
+        found.invalid = std::min(found.invalid, index);
       else if (steps_.outcome[writer[version]] == Outcome::aborted)
-        found.aborted = std::min(found.aborted, its);
+        found.aborted = std::min(found.aborted, index);
     }
     return found;
   }
 
-  // Return whether the first elements of a list that was read are what others appended.
-  bool are_true(int32_t reader, std::span<const int32_t> seen, const Faults& its, int64_t length) {
-    if (its.untrue < length)
-      note(seen[its.untrue] == NOBODY ? Anomaly::thin_air : Anomaly::duplicate_elements, {reader});
-    if (its.aborted < length) note(Anomaly::aborted_read, {reader, writer[seen[its.aborted]]});
-    return std::min(its.untrue, its.aborted) >= length;
+  // Reports bad elements among the first `length` of a list read. Returns whether there are none.
+  bool check_prefix(int32_t reader, std::span<const int32_t> seen, const BadElements& bad,
+                    int64_t length) {
+    if (bad.invalid < length)
+      report(seen[bad.invalid] == NEVER_WRITTEN ? Anomaly::thin_air : Anomaly::duplicate_elements,
+             {reader});
+    if (bad.aborted < length) report(Anomaly::aborted_read, {reader, writer[seen[bad.aborted]]});
+    return std::min(bad.invalid, bad.aborted) >= length;
   }
 
-  void place_appends(int32_t key) {
+  void position_appends(int32_t key) {
     for (size_t i = order[key].size(); i-- > 0;)
-      if (order[key][i] != NOBODY) place[order[key][i]] = static_cast<int32_t>(i);
+      if (order[key][i] != NEVER_WRITTEN) position[order[key][i]] = static_cast<int32_t>(i);
     for (uint32_t each = first[key]; each + 1 < first[key + 1]; each++)
-      if (writer[each] == writer[each + 1] && place[each] > place[each + 1])
-        note(Anomaly::cyclic_versions, {writer[each], steps_.longest[key].reader});
+      if (writer[each] == writer[each + 1] && position[each] > position[each + 1])
+        report(Anomaly::cyclic_versions, {writer[each], steps_.longest[key].reader});
   }
 
-  // Note what is wrong with a list that does not agree with the longest one.
-  void check_odd(int32_t key, uint32_t step) {
+  // Reports the anomalies of a list read that disagrees with the longest one.
+  void check_irregular(int32_t key, uint32_t step) {
     size_t at = ~steps_.value[step];
     int32_t reader = transaction_[step];
-    std::vector<Token> elements = steps_.odd[at].elements;
+    std::vector<Token> elements = steps_.irregular[at].elements;
     std::sort(elements.begin(), elements.end());
     if (std::adjacent_find(elements.begin(), elements.end()) != elements.end())
-      return note(Anomaly::duplicate_elements, {reader});
+      return report(Anomaly::duplicate_elements, {reader});
     std::vector<int32_t> seen;
-    for (Token element : steps_.odd[at].elements) seen.push_back(source(element));
-    if (steps_.lacks_own[at]) return note(Anomaly::internal, {reader});
-    are_true(reader, seen, faults(seen), static_cast<int64_t>(seen.size()));
-    note(Anomaly::incompatible_order, {reader, steps_.longest[key].reader});
+    for (Token element : steps_.irregular[at].elements) seen.push_back(source(element));
+    if (steps_.lacks_own[at]) return report(Anomaly::internal, {reader});
+    check_prefix(reader, seen, find_bad_elements(seen), static_cast<int64_t>(seen.size()));
+    report(Anomaly::incompatible_order, {reader, steps_.longest[key].reader});
     if (seen.size() <= order[key].size()) return;
-    std::map<int32_t, int32_t> latest;  // by writer: this is the longest list that was read
+    std::map<int32_t, int32_t> latest;  // by writer; this read is longer than `order`
     for (int32_t each : seen)
-      if (each != NOBODY && std::exchange(latest[writer[each]], each) > each)
-        note(Anomaly::cyclic_versions, {writer[each], reader});
+      if (each != NEVER_WRITTEN && std::exchange(latest[writer[each]], each) > each)
+        report(Anomaly::cyclic_versions, {writer[each], reader});
   }
 
-  // --- one transaction after the other
+  // --- checks within one transaction
 
   void check(int32_t t) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
@@ -381,42 +391,42 @@ class Versions {
         continue;
       }
       bool of_list = steps_.appended[key];
-      if (had_written && (!of_list || steps_.what[step] == Step::read)) {  // nil is no list
-        if (!is_own(step, steps_.value[wrote_[key]])) note(Anomaly::internal, {t});
-        version[step] = NOTHING_NEW;
+      if (had_written && (!of_list || steps_.what[step] == Step::read)) {  // or a list read as nil
+        if (!is_own(step, steps_.value[wrote_[key]])) report(Anomaly::internal, {t});
+        version[step] = NOT_EXTERNAL;
         continue;
       }
-      bool knows_more = had_read && is_vague(read_[key]);
-      if (had_read && !knows_more && !is_vague(step) && !same(step, read_[key]))
-        note(Anomaly::non_repeatable_read, {t});
+      bool knows_more = had_read && is_inconclusive(read_[key]);
+      if (had_read && !knows_more && !is_inconclusive(step) && !same(step, read_[key]))
+        report(Anomaly::non_repeatable_read, {t});
       if (!had_read || knows_more) read_[key] = step;
       if (version[step] == SEVERAL) {
-        open.push_back(step);
-        version[step] = NOTHING_NEW;
+        ambiguous_reads.push_back(step);
+        version[step] = NOT_EXTERNAL;
         continue;
       }
-      version[step] = of_list ? read_list(t, key, step) : read_other(t, version[step]);
-      if (had_written && !had_read) overwrite(t, key, step, NOTHING_NEW);
+      version[step] = of_list ? read_list(t, key, step) : check_external_read(t, version[step]);
+      if (had_written && !had_read) overwrite(t, key, step, NOT_EXTERNAL);
     }
   }
 
-  // Whether a step read what its transaction had written before.
+  // Returns whether a read agrees with the transaction's own earlier write.
   bool is_own(uint32_t step, Token own) const {
     return steps_.is_outside(step) ? steps_.may_miss(step, own) : steps_.value[step] == own;
   }
 
-  // Whether a step found nothing in a range, though the key may have had another value.
-  bool is_vague(int64_t step) const {
+  // Returns whether a step found nothing in its range, while the key may have held another value.
+  bool is_inconclusive(int64_t step) const {
     return steps_.is_outside(static_cast<uint32_t>(step)) && version[step] != INITIAL;
   }
 
-  // Whether two steps read the same; what lacks the reader's own appends is wrong for another
-  // reason.
+  // Returns whether two steps read the same value. A list that lacks the reader's own appends
+  // counts as the same, because it is reported as a different anomaly.
   bool same(int64_t step, int64_t other) const {
     int64_t one = length_or_value(step), two = length_or_value(other);
     if (one == two || !steps_.appended[steps_.key[step]]) return one == two;
     if ((one < 0 && steps_.lacks_own[~one]) || (two < 0 && steps_.lacks_own[~two])) return true;
-    return one < 0 && two < 0 && steps_.odd[~one].elements == steps_.odd[~two].elements;
+    return one < 0 && two < 0 && steps_.irregular[~one].elements == steps_.irregular[~two].elements;
   }
 
   int64_t length_or_value(int64_t step) const {
@@ -427,37 +437,38 @@ class Versions {
 
   int32_t read_list(int32_t t, int32_t key, uint32_t step) {
     int64_t length = length_or_value(step);
-    if (length < 0) return NOTHING_NEW;  // `check_odd` has told
+    if (length < 0) return NOT_EXTERNAL;  // reported by `check_irregular`
     if (length == 0) return INITIAL;
-    if (!are_true(t, order[key], faults_[key], length)) return NOTHING_NEW;
-    return read_other(t, order[key][length - 1]);
+    if (!check_prefix(t, order[key], bad_elements_[key], length)) return NOT_EXTERNAL;
+    return check_external_read(t, order[key][length - 1]);
   }
 
-  // Return the version that was read if another transaction wrote it.
-  int32_t read_other(int32_t t, int32_t found) {
+  // Returns the version that was read, or NOT_EXTERNAL unless it is INITIAL or a write of another
+  // transaction that did not abort. Reports any anomaly.
+  int32_t check_external_read(int32_t t, int32_t found) {
     if (found == INITIAL) return INITIAL;
-    if (found == NOBODY) {
-      note(Anomaly::thin_air, {t});
+    if (found == NEVER_WRITTEN) {
+      report(Anomaly::thin_air, {t});
     } else if (writer[found] == t) {
-      note(Anomaly::future_read, {t});
+      report(Anomaly::future_read, {t});
     } else if (steps_.outcome[writer[found]] == Outcome::aborted) {
-      note(Anomaly::aborted_read, {t, writer[found]});
+      report(Anomaly::aborted_read, {t, writer[found]});
     } else {
-      if (!last[found]) note(Anomaly::intermediate_read, {t, writer[found]});
+      if (!last[found]) report(Anomaly::intermediate_read, {t, writer[found]});
       return found;
     }
-    return NOTHING_NEW;
+    return NOT_EXTERNAL;
   }
 
-  // A transaction has read a version of a key and wrote another one. `made`: that, if it wrote it
-  // after the read.
-  void overwrite(int32_t t, int32_t key, int64_t read, int32_t made) {
-    if (made >= 0 && steps_.appended[key] && place[made] < length_or_value(read))
-      note(Anomaly::future_read, {t});
+  // Records that `t` both read and wrote a key, and detects lost updates. `new_version` is the
+  // version written, if the write came after the read.
+  void overwrite(int32_t t, int32_t key, int64_t read, int32_t new_version) {
+    if (new_version >= 0 && steps_.appended[key] && position[new_version] < length_or_value(read))
+      report(Anomaly::future_read, {t});
     int32_t before = version[read];
-    if (before == NOTHING_NEW) return;
+    if (before == NOT_EXTERNAL) return;
     int32_t& known = before == INITIAL ? first_overwriter_[key] : overwriter_[before];
-    if (known >= 0 && known != t) note(Anomaly::lost_update, {known, t});
+    if (known >= 0 && known != t) report(Anomaly::lost_update, {known, t});
     if (known < 0) known = t;
   }
 };

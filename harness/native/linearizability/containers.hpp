@@ -1,4 +1,4 @@
-// Queues, stacks and priority queues, key by key.
+// Checks the linearizability of queues, stacks and priority queues, one key at a time.
 #pragma once
 #include "linearizability/fifo.hpp"
 #include "linearizability/grouped.hpp"
@@ -7,10 +7,11 @@
 
 namespace harness {
 
-enum Discipline : int32_t { FIRST, LAST, LEAST };  // which value is removed next
+// Which value is removed next: FIFO, LIFO, minimum.
+enum Discipline : int32_t { FIRST, LAST, LEAST };
 
-// Replaces the values of a key by their ranks; returns how many distinct ones there are.
-inline int32_t rank(std::span<ContainerOp> ops, std::vector<int32_t>& present) {
+// Replaces the values of one key by their ranks. Returns the number of distinct values.
+inline int32_t rank_values(std::span<ContainerOp> ops, std::vector<int32_t>& present) {
   present.clear();
   for (const ContainerOp& op : ops)
     if (op.value >= 0) present.push_back(op.value);
@@ -23,8 +24,9 @@ inline int32_t rank(std::span<ContainerOp> ops, std::vector<int32_t>& present) {
   return static_cast<int32_t>(present.size());
 }
 
-// Decides every key of a history; operations in the verdicts are rows. `value`: a number from 0, by
-// which LEAST compares; -1: none.
+// Returns a verdict for every key of a history. Verdicts identify operations by row.
+//
+// `value` holds a non-negative id, by which LEAST compares values, or -1 for no value.
 inline std::vector<Verdict> check_containers(Discipline discipline, std::span<const int64_t> call,
                                              std::span<const int64_t> ret,
                                              std::span<const int32_t> key,
@@ -36,26 +38,26 @@ inline std::vector<Verdict> check_containers(Discipline discipline, std::span<co
       key, keys, n, 1, [](size_t) { return true; },
       [&](size_t i) -> ContainerOp { return {ranks.call(i), ranks.ret(i), kind[i], value[i]}; });
   std::vector<Verdict> verdicts;
-  States values;
+  StateMap values;
   std::vector<int32_t> present;
   Fifo fifo;
   Stack stack;
   PriorityQueue priority;
   for (int32_t k = 0; k < keys; k++) {
-    std::span<ContainerOp> mine =
+    std::span<ContainerOp> ops =
         std::span(grouped.items).subspan(grouped.begin[k], grouped.begin[k + 1] - grouped.begin[k]);
-    int32_t many = 0;
+    int32_t value_count = 0;
     if (discipline == LEAST) {
-      many = rank(mine, present);
+      value_count = rank_values(ops, present);
     } else {
       values.begin();
-      for (ContainerOp& op : mine)
+      for (ContainerOp& op : ops)
         if (op.value >= 0) op.value = values.of(op.value);
-      many = values.size();
+      value_count = values.size();
     }
-    Verdict v = discipline == FIRST  ? fifo.check(mine, many)
-                : discipline == LAST ? stack.check(mine, many)
-                                     : priority.check(mine, many);
+    Verdict v = discipline == FIRST  ? fifo.check(ops, value_count)
+                : discipline == LAST ? stack.check(ops, value_count)
+                                     : priority.check(ops, value_count);
     for (int32_t& i : v.order) i = grouped.row[grouped.begin[k] + i];
     if (v.stuck >= 0) v.stuck = grouped.row[grouped.begin[k] + v.stuck];
     verdicts.push_back(std::move(v));

@@ -1,9 +1,12 @@
-// FIFO queues whose values are enqueued once: four conditions, O(n log n).
+// Checks a FIFO queue in O(n log n), provided that each value is enqueued at most once.
 //
-// Henzinger, Sezgin & Vafeiadis 2013 (the violations of a queue), with operations of unknown
-// outcome. The enqueue and the dequeue of a value bound each other; a value that was never dequeued
-// is treated as dequeued after the end. For order, pairs of values suffice, as both orders are
-// interval orders.
+// It tests for the four violations of Henzinger, Sezgin & Vafeiadis 2013, extended to operations of
+// unknown outcome: a value is dequeued without having been enqueued, dequeued twice, or dequeued
+// out of order, or a dequeue reports a non-empty queue as empty.
+//
+// The enqueue and the dequeue of a value bound each other's linearization point. A value that was
+// never dequeued is treated as dequeued after the end of the history. Comparing pairs of values is
+// enough to check the order, because enqueues and dequeues both form interval orders.
 #pragma once
 #include "linearizability/insertions.hpp"
 
@@ -11,23 +14,26 @@ namespace harness {
 
 class Fifo {
  public:
-  // Undecided with "not unique" where a value is enqueued twice, and with "removals of unknown
-  // outcome" where such removals might explain an apparent violation: they took only values that
-  // no other one returned, so a violation of the rest remains one.
+  // The verdict is undecided in two cases:
+  // - "not unique": a value is enqueued twice.
+  // - "removals of unknown outcome": such dequeues might explain an apparent violation. They can
+  //   only have taken values that no other dequeue returned, so a violation among the remaining
+  //   values is still reported.
   Verdict check(std::span<const ContainerOp> ops, int32_t values) {
     ops_ = ops;
     verdict_ = {};
     verdict_.how = "fifo";
     if (!insertions_.match(ops, values, verdict_)) return verdict_;
-    if (in_order() && empty_results_fit()) {
+    if (in_order() && empty_results_legal()) {
       verdict_.valid = 1;
-    } else if (insertions_.open_removals) {
-      for (Stay& v : insertions_.stays)
+    } else if (insertions_.has_unknown_removals) {
+      for (Lifetime& v : insertions_.lifetimes)
         if (v.remove < 0) v.insert = -1;
-      if (in_order() && empty_results_fit()) {
+      if (in_order() && empty_results_legal()) {
         verdict_ = {};
         verdict_.how = "removals of unknown outcome";
-      } else {  // fewer operations than these might be explained by such removals
+      } else {
+        // Keep those dequeues in the counterexample, as they might explain a subset of it.
         for (int32_t i = 0; i < static_cast<int32_t>(ops.size()); i++)
           if (ops[i].kind == REMOVE && ops[i].ret == NEVER) verdict_.order.push_back(i);
         std::sort(verdict_.order.begin(), verdict_.order.end());
@@ -46,19 +52,19 @@ class Fifo {
     return false;
   }
 
-  // No value is dequeued before one that was enqueued before it.
+  // Checks that no value is dequeued ahead of a value that was enqueued before it.
   bool in_order() {
-    std::vector<const Stay*> by_in_ret, by_in_call;
-    for (const Stay& v : insertions_.stays) {
+    std::vector<const Lifetime*> by_in_ret, by_in_call;
+    for (const Lifetime& v : insertions_.lifetimes) {
       if (v.insert < 0) continue;
       if (v.in_ret != NEVER) by_in_ret.push_back(&v);
       if (v.remove >= 0) by_in_call.push_back(&v);
     }
     sort_by_rank(by_in_ret, [](auto v) { return v->in_ret; });
     sort_by_rank(by_in_call, [](auto v) { return v->in_call; });
-    const Stay* last = nullptr;  // of those enqueued before b, the one dequeued last
+    const Lifetime* last = nullptr;  // of the values enqueued before b, the one dequeued last
     size_t next = 0;
-    for (const Stay* b : by_in_call) {
+    for (const Lifetime* b : by_in_call) {
       for (; next < by_in_ret.size() && by_in_ret[next]->in_ret < b->in_call; next++)
         if (!last || by_in_ret[next]->out_call > last->out_call) last = by_in_ret[next];
       if (last && last->out_call > b->out_ret)
@@ -68,18 +74,20 @@ class Fifo {
     return true;
   }
 
-  // Each dequeue that found the queue empty has an instant at which no value is certainly inside.
-  bool empty_results_fit() {
+  // Checks that each dequeue that found the queue empty spans an instant at which no value is
+  // certainly in the queue.
+  bool empty_results_legal() {
     struct Span {
       int32_t from, to;
-      const Stay* value;
+      const Lifetime* value;
     };
     std::vector<Span> inside;
-    for (const Stay& v : insertions_.stays)
+    for (const Lifetime& v : insertions_.lifetimes)
       if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
     std::sort(inside.begin(), inside.end(),
               [](const Span& a, const Span& b) { return a.from < b.from; });
-    std::vector<std::pair<Span, size_t>> covered;  // merged, with the first of `inside` in each
+    // Merged spans, each with the index of its first span in `inside`.
+    std::vector<std::pair<Span, size_t>> covered;
     for (size_t i = 0; i < inside.size(); i++) {
       if (covered.empty() || inside[i].from > covered.back().first.to) {
         covered.push_back({inside[i], i});
@@ -95,7 +103,7 @@ class Fifo {
       if (after == covered.begin()) continue;
       const auto& [span, first] = *std::prev(after);
       if (span.from >= op.call || span.to <= op.ret) continue;
-      std::vector<int32_t> core{i};  // values that were inside, each overlapping the one before
+      std::vector<int32_t> core{i};  // plus a chain of overlapping values that covers the dequeue
       int32_t until = op.call;
       for (size_t k = first; until < op.ret;) {
         const Span* farthest = nullptr;

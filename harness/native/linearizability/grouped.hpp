@@ -1,4 +1,4 @@
-// Groups rows by key, in order: a counting sort, by several threads if there are many rows.
+// Groups rows by key with a stable counting sort, which runs in parallel on large inputs.
 #pragma once
 #include <memory>
 
@@ -10,11 +10,12 @@ namespace harness {
 template <typename Item>
 class Grouped {
  public:
-  std::vector<int32_t> begin;  // by key: its first place; one more for the end
-  std::span<int32_t> row;      // by place
+  std::vector<int32_t> begin;  // by key: its first index in `row` and `items`, plus an end sentinel
+  std::span<int32_t> row;      // by index: the input row of the item
   std::span<Item> items;
 
-  // `key`: empty for a single key. `wanted(row)`: whether to keep a row. `make(row)`: its item.
+  // `key` is empty if there is a single key. `wanted(row)` selects the rows to include, and
+  // `make(row)` builds the item for a row.
   template <typename Wanted, typename Make>
   Grouped(std::span<const int32_t> key, int32_t keys, size_t n, int threads, Wanted wanted,
           Make make)
@@ -22,11 +23,12 @@ class Grouped {
     auto parts = static_cast<size_t>(
         std::clamp<int64_t>(static_cast<int64_t>(n / ROWS_PER_THREAD), 1, threads));
     std::vector<std::vector<int32_t>> next(parts, std::vector<int32_t>(keys, 0));
-    auto each = [&](size_t part, auto act) {
+    auto for_each_row = [&](size_t part, auto action) {
       for (size_t i = n * part / parts; i < n * (part + 1) / parts; i++)
-        if (wanted(i)) act(i, next[part][key.empty() ? 0 : key[i]]);
+        if (wanted(i)) action(i, next[part][key.empty() ? 0 : key[i]]);
     };
-    in_parts(parts, [&](size_t part) { each(part, [](size_t, int32_t& count) { count++; }); });
+    in_parts(parts,
+             [&](size_t part) { for_each_row(part, [](size_t, int32_t& count) { count++; }); });
     int32_t at = 0;
     for (int32_t k = 0; k < keys; k++) {
       begin[k] = at;
@@ -38,24 +40,24 @@ class Grouped {
     row = {rows_.get(), static_cast<size_t>(at)};
     items = {items_.get(), static_cast<size_t>(at)};
     in_parts(parts, [&](size_t part) {
-      each(part, [&](size_t i, int32_t& place) {
-        row[place] = static_cast<int32_t>(i);
-        items[place++] = make(i);
+      for_each_row(part, [&](size_t i, int32_t& index) {
+        row[index] = static_cast<int32_t>(i);
+        items[index++] = make(i);
       });
     });
   }
 
  private:
-  static constexpr size_t ROWS_PER_THREAD = 200'000;  // rows: with fewer, a thread does not pay off
+  static constexpr size_t ROWS_PER_THREAD = 200'000;  // fewer rows do not justify a thread
 
   std::unique_ptr<int32_t[]> rows_;
   std::unique_ptr<Item[]> items_;
 
   template <typename Act>
-  static void in_parts(size_t parts, Act act) {
+  static void in_parts(size_t parts, Act action) {
     ThreadGroup others;
-    for (size_t part = 1; part < parts; part++) others.start(act, part);
-    act(0);
+    for (size_t part = 1; part < parts; part++) others.start(action, part);
+    action(0);
   }
 };
 

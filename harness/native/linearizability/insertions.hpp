@@ -1,5 +1,5 @@
-// Histories of containers whose values are inserted once: which operation inserted each value and
-// which removed it.
+// Matches the insertion of each value in a container with its removal. This is the first step of
+// the queue, stack and priority queue checks, which all require unique values.
 #pragma once
 #include "history.hpp"
 
@@ -8,11 +8,12 @@ namespace harness {
 enum Kind : int32_t { INSERT, REMOVE };
 
 struct ContainerOp {
-  int32_t call, ret, kind, value;  // value: from 0, or -1 if the container was empty
+  int32_t call, ret, kind, value;  // value: an id from 0, or -1 if the container was empty
 };
 
-// The operations that insert and remove a value, or -1, and bounds of when they take effect.
-struct Stay {
+// The time that a value spends in the container: the operations that insert and remove it (or -1),
+// and bounds on the linearization points of the insertion (`in_`) and the removal (`out_`).
+struct Lifetime {
   int32_t insert = -1, remove = -1;
   int32_t in_call = 0, in_ret = NEVER;
   int32_t out_call = NEVER, out_ret = NEVER;
@@ -20,17 +21,19 @@ struct Stay {
 
 class Insertions {
  public:
-  // False if `verdict` is final: a violation, or undecided as a value is inserted twice.
+  // Returns false if `verdict` is already final: either a violation, or undecided because a value
+  // is inserted twice.
   bool match(std::span<const ContainerOp> ops, int32_t values, Verdict& verdict) {
     ops_ = ops;
     verdict_ = &verdict;
-    stays.assign(values, {});
-    open_removals = false;
-    return find() && bound();
+    lifetimes.assign(values, {});
+    has_unknown_removals = false;
+    return pair_operations() && tighten_bounds();
   }
 
-  std::vector<Stay> stays;     // by value; without `insert`: not known to have been inserted
-  bool open_removals = false;  // there are removals of unknown outcome
+  // By value; `insert` is -1 unless the value is known to have been inserted.
+  std::vector<Lifetime> lifetimes;
+  bool has_unknown_removals = false;  // whether any removal has an unknown outcome
 
   static void refute(Verdict& verdict, const char* how, std::vector<int32_t> core, int32_t stuck) {
     std::erase_if(core, [](int32_t i) { return i < 0; });
@@ -51,24 +54,24 @@ class Insertions {
     return false;
   }
 
-  bool find() {
+  bool pair_operations() {
     auto n = static_cast<int32_t>(ops_.size());
     for (int32_t i = 0; i < n; i++) {
       const ContainerOp& op = ops_[i];
       if (op.kind != INSERT) continue;
-      if (op.value < 0 || stays[op.value].insert >= 0) {
+      if (op.value < 0 || lifetimes[op.value].insert >= 0) {
         verdict_->how = "not unique";
         return false;
       }
-      stays[op.value].insert = i;
+      lifetimes[op.value].insert = i;
     }
     for (int32_t i = 0; i < n; i++) {
       const ContainerOp& op = ops_[i];
       if (op.kind != REMOVE) continue;
       if (op.ret == NEVER) {
-        open_removals = true;
+        has_unknown_removals = true;
       } else if (op.value >= 0) {
-        Stay& v = stays[op.value];
+        Lifetime& v = lifetimes[op.value];
         if (v.remove >= 0) return refute("removed twice", {v.insert, v.remove, i}, i);
         v.remove = i;
       }
@@ -76,8 +79,8 @@ class Insertions {
     return true;
   }
 
-  bool bound() {
-    for (Stay& v : stays) {
+  bool tighten_bounds() {
+    for (Lifetime& v : lifetimes) {
       if (v.remove >= 0 && v.insert < 0) return refute("never inserted", {v.remove}, v.remove);
       if (v.insert < 0) continue;
       const ContainerOp& in = ops_[v.insert];
@@ -99,8 +102,10 @@ class Insertions {
   }
 };
 
-// Replaces times by dense ranks from 0, one an event; returns their number. Slot r lies between the
-// events r and r + 1; an operation may take effect in the slots from its call to before its return.
+// Replaces times by dense ranks from 0, and returns the number of events.
+//
+// Slot r is the gap between events r and r + 1, so an operation can take effect in the slots [call,
+// ret).
 inline int32_t make_dense(std::vector<ContainerOp>& ops) {
   struct Event {
     int32_t rank;

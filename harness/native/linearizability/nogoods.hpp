@@ -1,4 +1,5 @@
-// Configurations that can't be completed to a linearization: a flat table of constant-size keys.
+// The search's cache of nogoods: configurations that cannot be extended to a linearization. It is
+// an open-addressing hash table with constant-size keys.
 #pragma once
 #include <algorithm>
 #include <array>
@@ -9,8 +10,9 @@
 
 namespace harness {
 
-// With `classes` of operations of unknown outcome, a configuration also counts how many of each
-// class it used; one that used at least as many of every class as a nogood is a nogood, too.
+// A configuration also counts how many operations of unknown outcome it has used from each class
+// (see `Plan`). Using more of them only removes options, so a configuration that has used at least
+// as many of every class as a nogood is also a nogood.
 template <int WORDS>
 class Nogoods {
  public:
@@ -27,7 +29,7 @@ class Nogoods {
     if (classes_ == 0) return true;
     for (int32_t node = e.first; node >= 0; node = next_[node]) {
       scanned++;
-      if (no_more(counts(node), used.data())) return true;
+      if (all_at_most(counts(node), used.data())) return true;
     }
     return false;
   }
@@ -43,7 +45,7 @@ class Nogoods {
     int32_t* link = &e.first;
     while (*link >= 0) {
       int32_t node = *link;
-      if (no_more(used.data(), counts(node))) {  // dominated by the new one
+      if (all_at_most(used.data(), counts(node))) {  // subsumed by the new nogood
         *link = next_[node];
         next_[node] = free_;
         free_ = node;
@@ -86,13 +88,13 @@ class Nogoods {
   };
   size_t classes_, size_ = 0;
   std::vector<Entry> table_;
-  std::vector<int32_t> next_;     // by node: each key has a linked list of counts
-  std::vector<uint32_t> counts_;  // by node: one a class
+  std::vector<int32_t> next_;     // by node: the next node in its key's list of counts
+  std::vector<uint32_t> counts_;  // by node: one count per class
   int32_t free_ = -1;
 
   const uint32_t* counts(int32_t node) const { return &counts_[node * classes_]; }
 
-  bool no_more(const uint32_t* a, const uint32_t* b) const {
+  bool all_at_most(const uint32_t* a, const uint32_t* b) const {
     for (size_t c = 0; c < classes_; c++)
       if (a[c] > b[c]) return false;
     return true;

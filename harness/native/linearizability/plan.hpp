@@ -1,4 +1,4 @@
-// What the search precomputes for a partition: return order, slots, letters, classes.
+// Tables that the search precomputes for one partition.
 #pragma once
 #include <queue>
 
@@ -6,20 +6,22 @@
 
 namespace harness {
 
-// Slots colour the intervals of the completed operations, so their number is the largest number of
-// operations open at once. A letter is a distinct (req, ins). Operations of unknown outcome with
-// the same letter are a class.
+// Each completed operation gets a slot: its bit in the search's window. Slots are an interval
+// colouring, so there are only as many as the peak number of concurrent operations.
+//
+// Operations with the same (req, ins) are the same distinct operation. Those of unknown outcome
+// form a class, whose members differ only in call time.
 struct Plan {
   std::vector<int32_t> by_return, by_call;  // completed operations
-  std::vector<int32_t> called;              // by return: how many of `by_call` precede it
-  std::vector<int32_t> slot, letter;        // by operation
+  std::vector<int32_t> called;  // by index in `by_return`: the number of calls before that return
+  std::vector<int32_t> slot, distinct_op;  // by operation
   std::vector<std::vector<int32_t>> classes;
-  std::vector<int32_t> letter_of_class;
-  int32_t slots = 0, letters = 0;
+  std::vector<int32_t> distinct_op_of_class;
+  int32_t slots = 0, distinct_ops = 0;
 
   int64_t bytes() const {
     return 4 * static_cast<int64_t>(by_return.size() + by_call.size() + called.size() +
-                                    slot.size() + letter.size() + table_.size());
+                                    slot.size() + distinct_op.size() + table_.size());
   }
 
   void make(const Partition& partition) {
@@ -27,19 +29,19 @@ struct Plan {
     auto n = static_cast<int32_t>(ops.size());
     by_call.clear();
     classes.clear();
-    letter_of_class.clear();
-    find_letters(ops);
-    std::vector<int32_t> class_of(letters, -1);
+    distinct_op_of_class.clear();
+    number_distinct_ops(ops);
+    std::vector<int32_t> class_of(distinct_ops, -1);
     for (int32_t i = 0; i < n; i++) {
       if (ops[i].ret != NEVER) {
         by_call.push_back(i);
         continue;
       }
-      int32_t& c = class_of[letter[i]];
+      int32_t& c = class_of[distinct_op[i]];
       if (c < 0) {
         c = static_cast<int32_t>(classes.size());
         classes.emplace_back();
-        letter_of_class.push_back(letter[i]);
+        distinct_op_of_class.push_back(distinct_op[i]);
       }
       classes[c].push_back(i);
     }
@@ -71,12 +73,12 @@ struct Plan {
  private:
   std::vector<int32_t> table_;
 
-  void find_letters(std::span<const Op> ops) {
+  void number_distinct_ops(std::span<const Op> ops) {
     size_t size = 16;
     while (size < 2 * ops.size()) size *= 2;
     table_.assign(size, -1);
-    letter.resize(ops.size());
-    letters = 0;
+    distinct_op.resize(ops.size());
+    distinct_ops = 0;
     for (size_t i = 0; i < ops.size(); i++) {
       uint64_t both = static_cast<uint64_t>(static_cast<uint32_t>(ops[i].req)) << 32 |
                       static_cast<uint32_t>(ops[i].ins);
@@ -84,11 +86,11 @@ struct Plan {
         int32_t other = table_[at];
         if (other < 0) {
           table_[at] = static_cast<int32_t>(i);
-          letter[i] = letters++;
+          distinct_op[i] = distinct_ops++;
           break;
         }
         if (ops[other].req == ops[i].req && ops[other].ins == ops[i].ins) {
-          letter[i] = letter[other];
+          distinct_op[i] = distinct_op[other];
           break;
         }
       }

@@ -1,44 +1,44 @@
-// The operations of one key, of which subsets are decided again and again: for a witness with few
-// of them.
+// Checks many subsets of one key's operations, in order to minimize a counterexample.
 #pragma once
 #include <vector>
 
-#include "linearizability/keys.hpp"
+#include "linearizability/key_checker.hpp"
 
 namespace harness {
 
 class Subsets {
  public:
-  // `columns`: of one key; they are copied. `asked`: may be null; it must live as long.
-  Subsets(const Columns& columns, Asked* asked)
+  // `columns` holds one key, and is copied. `callbacks` may be null; otherwise the model must
+  // outlive this object.
+  Subsets(const Columns& columns, ModelCallbacks* callbacks)
       : call_(columns.call.begin(), columns.call.end()),
         ret_(columns.ret.begin(), columns.ret.end()),
-        letter_(columns.letter.begin(), columns.letter.end()),
+        distinct_op_(columns.distinct_op.begin(), columns.distinct_op.end()),
         requires_(columns.requires_.begin(), columns.requires_.end()),
         installs_(columns.installs.begin(), columns.installs.end()),
         states_(columns.states),
-        asks_(asked != nullptr) {
+        has_callbacks_(callbacks != nullptr) {
     rank();
-    if (!asked) return;
-    remembered_.recurs = asked->recurs;
-    remembered_.step = remembering(asked->step, steps_);
-    if (asked->reaches) remembered_.reaches = remembering(asked->reaches, reached_);
+    if (!callbacks) return;
+    memoized_.recurs = callbacks->recurs;
+    memoized_.step = memoize(callbacks->step, steps_);
+    if (callbacks->reaches) memoized_.reaches = memoize(callbacks->reaches, reached_);
   }
   Subsets(const Subsets&) = delete;
 
-  // Decides the operations in `rows`; those that are `open` have no return.
+  // Checks the operations in `rows`. Those flagged in `open` are treated as having no return.
   Verdict check(std::span<const int32_t> rows, std::span<const uint8_t> open, Budget budget,
                 const Poll& poll) {
     std::vector<int64_t> call, ret;
-    std::vector<int32_t> letter;
+    std::vector<int32_t> distinct_op;
     for (size_t i = 0; i < rows.size(); i++) {
       auto row = static_cast<size_t>(rows[i]);
       call.push_back(call_[row]);
       ret.push_back(open[i] ? INT64_MAX : ret_[row]);
-      letter.push_back(letter_[row]);
+      distinct_op.push_back(distinct_op_[row]);
     }
-    Columns few{call, ret, {}, letter, requires_, installs_, states_};
-    Keys keys(few, asks_ ? &remembered_ : nullptr, {budget, true, false, 1});
+    Columns subset{call, ret, {}, distinct_op, requires_, installs_, states_};
+    KeyChecker keys(subset, has_callbacks_ ? &memoized_ : nullptr, {budget, true, false, 1});
     return std::move(keys.check(poll).front());
   }
 
@@ -46,14 +46,14 @@ class Subsets {
 
  private:
   std::vector<int64_t> call_, ret_;
-  std::vector<int32_t> letter_, requires_, installs_;
+  std::vector<int32_t> distinct_op_, requires_, installs_;
   int32_t states_;
-  bool asks_;
-  Asked remembered_;  // answers of the model, which most subsets need again
-  Answers<int32_t> steps_;
-  Answers<bool> reached_;
+  bool has_callbacks_;
+  ModelCallbacks memoized_;  // the model's results, which most subsets need again
+  MemoTable<int32_t> steps_;
+  MemoTable<bool> reached_;
 
-  // Times become ranks, which need no sorting in most subsets.
+  // Replaces times by ranks once, so that most subsets need no sorting.
   void rank() {
     Ranks ranks(call_, ret_);
     std::vector<int64_t> call, ret;
@@ -66,9 +66,11 @@ class Subsets {
   }
 
   template <typename T>
-  static std::function<T(int32_t, int32_t)> remembering(std::function<T(int32_t, int32_t)> ask,
-                                                        Answers<T>& known) {
-    return [ask = std::move(ask), &known](int32_t a, int32_t b) { return known.get(a, b, ask); };
+  static std::function<T(int32_t, int32_t)> memoize(std::function<T(int32_t, int32_t)> function,
+                                                    MemoTable<T>& cache) {
+    return [function = std::move(function), &cache](int32_t a, int32_t b) {
+      return cache.get(a, b, function);
+    };
   }
 };
 

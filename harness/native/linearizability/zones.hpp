@@ -1,10 +1,17 @@
-// Registers whose every state is installed at most once: zones over chains, O(n).
+// Checks a register in O(n), provided that each state is installed at most once.
 //
-// Gibbons & Korach 1997 and Golab, Li & Shah 2011, with chains of successful compare-and-set and
-// operations of unknown outcome. A block is an installed value with the chain of values that were
-// compare-and-set from it in turn; in a legal order each block is contiguous, and block C must
-// precede block B iff some operation of C returns before some operation of B is called:
-// f(C) < s(B), f = first return, s = last call. That relation is acyclic iff it has no 2-cycle.
+// This is the zone algorithm of Gibbons & Korach 1997 and Golab, Li & Shah 2011, extended to
+// compare-and-set and to operations of unknown outcome.
+//
+// A block is a written value, the chain of values that successive compare-and-sets derived from it,
+// and all reads of those values. In a linearization each block is contiguous. Block C must precede
+// block B iff an operation of C returns before an operation of B is called, that is iff f(C) <
+// s(B), where f is a block's first return and s its last call. This relation is acyclic iff it has
+// no 2-cycle.
+//
+// A block's zone is the interval between f and s. It is a forward zone if f < s, and a backward
+// zone otherwise. A 2-cycle is either two overlapping forward zones, or a backward zone inside a
+// forward zone.
 #pragma once
 #include "history.hpp"
 
@@ -12,8 +19,9 @@ namespace harness {
 
 class Zones {
  public:
-  // Undecided with "not unique" where a state is installed twice, an operation is opaque, or one
-  // only excludes a state; a violation among the other operations is one of the whole history.
+  // The verdict is undecided with "not unique" if a state is installed twice or an operation is
+  // opaque. Operations that require all_but() are ignored, so with them only an invalid verdict is
+  // conclusive.
   Verdict check(const Partition& partition, int32_t states) {
     ops_ = partition.ops;
     verdict_ = {};
@@ -28,8 +36,8 @@ class Zones {
  private:
   static constexpr int32_t NONE = -1, INIT = -2;
   struct State {
-    int32_t writer, next;             // operations: the one that installs it, the swap from it
-    int32_t first_return, last_call;  // of the operations that observe it
+    int32_t writer, next;             // the operation that installs it; the compare-and-set from it
+    int32_t first_return, last_call;  // over the reads of this state
   };
   struct Zone {
     int32_t f, s, root;
@@ -38,7 +46,7 @@ class Zones {
   std::span<const Op> ops_;
   Verdict verdict_;
   std::vector<State> states_;
-  std::vector<char> active_;  // empty: all are active
+  std::vector<char> active_;  // by operation: whether it took effect; empty if all did
   std::vector<Zone> forward_, backward_;
   std::vector<int32_t> pending_;
 
@@ -51,8 +59,8 @@ class Zones {
     return verdict_;
   }
 
-  // The core is closed under writers: without the operation that installed an observed state, it
-  // would be refuted for another reason than the history.
+  // Records a violation. The counterexample also gets the writer of every state that it observes.
+  // Without those writers it would be invalid for a different reason than the history is.
   bool refute(const char* how, std::vector<int32_t> core, int32_t stuck) {
     std::vector<char> in(ops_.size(), 0);
     std::vector<int32_t> closed;
@@ -88,7 +96,8 @@ class Zones {
     return true;
   }
 
-  // An operation of unknown outcome takes effect only if its state was observed.
+  // Marks the operations that took effect. An operation of unknown outcome is assumed to have done
+  // so only if its state was observed.
   bool activate() {
     if (active_.empty()) return true;
     pending_.clear();
@@ -131,13 +140,14 @@ class Zones {
     return v.writer == INIT || (v.writer >= 0 && ops_[v.writer].req == ANY && is_active(v.writer));
   }
 
-  std::vector<int32_t> chain(int32_t root) const {  // every swap of a block, and its writer
+  // Returns the initial write of a block and all of its compare-and-sets.
+  std::vector<int32_t> chain(int32_t root) const {
     std::vector<int32_t> ops{states_[root].writer};
     for (int32_t i = states_[root].next; i != NONE; i = states_[ops_[i].ins].next) ops.push_back(i);
     return ops;
   }
 
-  // Ranks are distinct: at most one operation has this one.
+  // Ranks are distinct, so at most one operation matches.
   int32_t called_at(int32_t time) const {
     for (int32_t i = 0; i < size(); i++)
       if (ops_[i].call == time) return i;
@@ -155,34 +165,34 @@ class Zones {
   }
 
   bool walk_chains() {
-    int32_t walked = 0, wanted = 0;
+    int32_t walked = 0, expected = 0;
     forward_.clear();
     backward_.clear();
     for (int32_t root = 0; root < static_cast<int32_t>(states_.size()); root++) {
       const State& first = states_[root];
       if (first.writer == NONE || (first.writer >= 0 && !is_active(first.writer))) continue;
-      wanted++;
+      expected++;
       if (!is_root(first)) continue;
       int32_t w = first.writer;
       int32_t f = w == INIT ? -1 : ops_[w].ret;
-      int32_t m = w == INIT ? -1 : ops_[w].call;
+      int32_t s = w == INIT ? -1 : ops_[w].call;
       for (int32_t at = root;;) {
         const State& v = states_[at];
         walked++;
-        if (v.first_return < m) return refute_chain(m, v.first_return);
+        if (v.first_return < s) return refute_chain(s, v.first_return);
         f = std::min(f, v.first_return);
-        m = std::max(m, v.last_call);
+        s = std::max(s, v.last_call);
         if (v.next == NONE) break;
         const Op& swap = ops_[v.next];
-        if (swap.ret < m) return refute_chain(m, swap.ret);
+        if (swap.ret < s) return refute_chain(s, swap.ret);
         f = std::min(f, swap.ret);
-        m = std::max(m, swap.call);
+        s = std::max(s, swap.call);
         at = swap.ins;
       }
-      if (w == INIT && m < 0) continue;  // the initial state was not observed
-      (f < m ? forward_ : backward_).push_back({f, m, root});
+      if (w == INIT && s < 0) continue;  // the initial state was not observed
+      (f < s ? forward_ : backward_).push_back({f, s, root});
     }
-    if (walked == wanted) return true;
+    if (walked == expected) return true;
     return refute_cycle();
   }
 
@@ -217,7 +227,7 @@ class Zones {
     for (size_t i = 1; i < forward_.size(); i++)
       if (forward_[i].f < forward_[i - 1].s) return refute_zones(forward_[i - 1], forward_[i]);
     sort_by_rank(backward_, [](const Zone& zone) { return zone.s; });
-    size_t next = 0;  // the first forward zone that begins after the present backward one
+    size_t next = 0;  // the first forward zone that begins after the current backward zone
     for (const Zone& zone : backward_) {
       while (next < forward_.size() && forward_[next].f < zone.s) next++;
       if (next > 0 && zone.f < forward_[next - 1].s) return refute_zones(forward_[next - 1], zone);

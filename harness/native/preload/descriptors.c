@@ -1,11 +1,11 @@
-// File descriptors: the calls that open or duplicate a data file, and what is known about each
-// descriptor, so that a write to a socket or to the end of a file needs no system call of ours.
+// Tracks file descriptors through the calls that open or duplicate data files. With that state, a
+// write to a socket or an append-only file needs no extra system call.
 #include "machine.h"
 
 #include <dirent.h>
 #include <stdarg.h>
 
-enum { DESCRIPTORS = 1 << 16 };
+enum { MAX_TRACKED_FDS = 1 << 16 };
 enum {
   WRITABLE = 1,   // a data file that is open for writing
   SEEKABLE = 2,   // without O_APPEND, so a write may overwrite
@@ -13,20 +13,20 @@ enum {
   STREAM = 8,     // its FILE may be positioned before the end
 };
 
-// `close` is not replaced, so an entry may be stale. That costs one fstat.
-static _Atomic uint8_t states[DESCRIPTORS];
+// `close` is not intercepted, so an entry may be stale. That costs one fstat.
+static _Atomic uint8_t states[MAX_TRACKED_FDS];
 static int (*real_fcntl)(int, int, ...);
 
 static int state_of(int fd) {
-  return fd < 0 ? 0 : fd < DESCRIPTORS ? states[fd] : WRITABLE | SEEKABLE | STREAM;
+  return fd < 0 ? 0 : fd < MAX_TRACKED_FDS ? states[fd] : WRITABLE | SEEKABLE | STREAM;
 }
 
 static void set_state(int fd, int state) {
-  if (fd >= 0 && fd < DESCRIPTORS) states[fd] = state;
+  if (fd >= 0 && fd < MAX_TRACKED_FDS) states[fd] = state;
 }
 
-// Record that the library accounts for the changes of a file from now on. Returns whether it is a
-// data file.
+// Records that the library tracks changes to the file from now on. Returns whether it is a data
+// file.
 bool announce(int fd) {
   char path[PATH_BYTES];
   struct stat file;
@@ -38,7 +38,8 @@ bool announce(int fd) {
   return is_file;
 }
 
-// Return whether a write may be before the end of a file. `offset`: -1 for the descriptor's.
+// Returns whether a write may start before the end of the file. An `offset` of -1 means the
+// descriptor's current position.
 bool may_overwrite(int fd, int64_t offset) {
   struct stat file;
   int state = state_of(fd), before = errno;
@@ -56,8 +57,8 @@ void mark_positioned(int fd) {
 
 bool is_positioned(int fd) { return state_of(fd) & STREAM; }
 
-// Record what a truncation of the named file to `size` is about to cut off.
-void record_cut(int folder, const char* name, int64_t size) {
+// Records the bytes that truncating the named file to `size` is about to remove.
+void record_truncation(int folder, const char* name, int64_t size) {
   struct stat file;
   int fd = kernel(SYS_openat, folder, name, O_PATH | O_CLOEXEC);
   if (fd < 0) return;
@@ -65,19 +66,20 @@ void record_cut(int folder, const char* name, int64_t size) {
   close(fd);
 }
 
-// Call before a file is opened. Returns whether it will be created, and records what O_TRUNC cuts.
+// Call before opening a file. Records what O_TRUNC removes, and returns whether the file will be
+// created.
 bool before_open(int folder, const char* name, int flags) {
   if (!disk) return false;
   if ((flags & O_TMPFILE) == O_TMPFILE) return true;
   if (!(flags & (O_CREAT | O_TRUNC))) return false;
   int before = errno;
   bool is_new = kernel(SYS_faccessat, folder, name, F_OK) != 0;
-  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_cut(folder, name, 0);
+  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_truncation(folder, name, 0);
   errno = before;
   return is_new;
 }
 
-// Call with the result of opening a file, which it returns.
+// Call with the result of opening a file. Returns `fd`.
 int after_open(int fd, int flags, bool is_new) {
   char path[PATH_BYTES];
   struct stat file;
@@ -87,8 +89,8 @@ int after_open(int fd, int flags, bool is_new) {
   int64_t inode = file.st_ino;
   if (is_new) record('C', next_number(), &inode, 1, file.st_nlink ? data_name(fd, path) : 0, NULL);
   if (!writes) return fd;
-  // Appends need not pass through the library. Existing bytes must, so such a file is announced
-  // only by its first write.
+  // Appends may bypass the library safely, but overwrites may not. So a file with existing contents
+  // is announced only when its first write is seen.
   bool only_appends = flags & O_APPEND || !file.st_size;
   if (only_appends && !is_new) announce(fd);
   set_state(fd, WRITABLE | (flags & O_APPEND ? 0 : SEEKABLE) | (only_appends ? ANNOUNCED : 0));
@@ -96,13 +98,13 @@ int after_open(int fd, int flags, bool is_new) {
   return fd;
 }
 
-void start_descriptors(void) { real_fcntl = replaced("fcntl"); }
+void start_descriptors(void) { real_fcntl = find_original("fcntl"); }
 
-// Take over the descriptors that the process has inherited across exec.
+// Tracks the descriptors that the process inherited across exec.
 void adopt_descriptors(void) {
   DIR* folder = opendir("/proc/self/fd");
   for (struct dirent* entry; folder && (entry = readdir(folder));) {
-    int fd = number_in(entry->d_name), flags = kernel(SYS_fcntl, fd, F_GETFL);
+    int fd = parse_int(entry->d_name), flags = kernel(SYS_fcntl, fd, F_GETFL);
     if (entry->d_name[0] != '.' && flags >= 0) after_open(fd, flags, false);
   }
   if (folder) closedir(folder);
@@ -115,7 +117,7 @@ int open_at(int folder, const char* name, int flags, mode_t mode) {
   return after_open(kernel(SYS_openat, folder, name, flags, mode), flags, is_new);
 }
 
-// The argument after the flags, which the kernel ignores where there is none.
+// Reads the optional mode argument. If the caller passed none, the kernel ignores the value.
 #define MODE                          \
   va_list more;                       \
   va_start(more, flags);              \

@@ -1,10 +1,12 @@
-// Calls that do not use the C library's function of their name.
+// Detects system calls that bypass the C library's wrapper functions.
 //
-// `syscall` is replaced, and dispatches to the other replacements. A system call instruction can't
-// be replaced, so a seccomp filter reports it to a thread of the server, which records that the
-// journal is incomplete and lets the call proceed. Alternatives that were rejected: SIGSYS kills a
-// thread that blocks signals; "the file grew and no sync was seen" is also true of a server that is
-// told not to sync; and clean pages in the cache may be the work of the kernel's own writeback.
+// `syscall` is intercepted, and dispatches to the other replacements. A raw system call instruction
+// cannot be intercepted, so a seccomp filter reports it to a thread in the server. That thread
+// records that the journal is incomplete and lets the call proceed.
+//
+// Simpler methods do not work. SIGSYS kills a thread that blocks signals. "The file grew and no
+// sync was seen" is also true of a server that is configured not to sync. And clean pages in the
+// cache may be the result of the kernel's own writeback.
 #include "machine.h"
 
 #include <dirent.h>
@@ -41,8 +43,8 @@ OURS(ssize_t, splice, int, long, int, long, size_t, unsigned);
 OURS(int, syncfs, int);
 OURS(int, msync, long, size_t, int);
 
-// libuv, and so Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring that is
-// created through `syscall` counts as a bypass only when it holds another kind of request.
+// libuv, and therefore Node.js and uvloop, creates an io_uring only to batch epoll_ctl. So a ring
+// created through `syscall` counts as a bypass only if it holds another kind of request.
 enum { MAX_RINGS = 64, REQUEST_BYTES = 64, NO_OPERATION = 0, EPOLL_CTL = 29 };
 static struct Ring {
   int fd;
@@ -69,7 +71,7 @@ static int after_ring_setup(int fd, const uint32_t* parameters) {
   return fd;
 }
 
-// All rings are inspected: one that the kernel polls gets requests without a system call.
+// Inspects all rings, because a ring that the kernel polls receives requests without a system call.
 static void inspect_rings(void) {
   for (struct Ring* ring = rings; ring < rings + MAX_RINGS; ring++) {
     const volatile uint8_t* requests = disk->bypassed & 1 << ASYNCHRONOUS ? NULL : ring->requests;
@@ -123,7 +125,7 @@ static long dispatch(long call, long a, long b, long c, long d, long e, long f) 
     case SYS_pread64: if (read_fails(a, d, c)) return -1; break;
     case SYS_mmap: before_mmap(e, c, d); break;
     case SYS_fsync:
-    case SYS_fdatasync: return synced(call, a);
+    case SYS_fdatasync: return sync_file(call, a);
     case SYS_sync: record_all(); return kernel(call);
     case SYS_syncfs: return our_syncfs(a);
     case SYS_msync: return our_msync(a, b, c);
@@ -135,7 +137,7 @@ static long dispatch(long call, long a, long b, long c, long d, long e, long f) 
   return kernel6(call, a, b, c, d, e, f);
 }
 
-// Allocators call it before the library has started.
+// Allocators call this before the library is initialized.
 REPLACES(long, syscall, long call, ...) {
   long args[6];
   va_list more;
@@ -189,8 +191,8 @@ static const struct Watched {
 };
 enum { WATCHED_COUNT = sizeof WATCHED / sizeof *WATCHED };
 
-// Return the descriptor on which notifications arrive, or -1. The call's number is tested before
-// its arguments, so the kernel can skip the filter for all other calls.
+// Returns the descriptor on which notifications arrive, or -1. The filter tests the call number
+// before any argument, so the kernel can skip it for all other calls.
 static int install_filter(void) {
   struct Instruction code[4 + 7 * WATCHED_COUNT + 1] = {{LOAD, 0, 0, AT_ARCH},
                                                         {IF_EQUAL, 1, 0, AUDIT_ARCH},
@@ -234,8 +236,8 @@ static void inspect(const struct Notification* seen) {
 
 static _Atomic bool is_ready;
 
-// The thread has a descriptor table of its own, so the server can neither close the listener nor
-// pass it on to a child.
+// This thread has a private descriptor table, so the server can neither close the listener nor pass
+// it to a child.
 static void* supervise(void* unused) {
   int listener = kernel(CLOSE_RANGE, 0, ~0U, UNSHARE) == 0 ? install_filter() : -1;
   // EBUSY: the process has inherited a filter with a listener, normally that of its parent.
@@ -261,14 +263,14 @@ static bool has_unknown_ring(void) {
   for (struct dirent* entry; folder && !found && (entry = readdir(folder));) {
     char target[32] = {0};
     kernel(SYS_readlinkat, dirfd(folder), entry->d_name, target, sizeof target - 1);
-    found = !strcmp(target, "anon_inode:[io_uring]") && !is_inspected(number_in(entry->d_name));
+    found = !strcmp(target, "anon_inode:[io_uring]") && !is_inspected(parse_int(entry->d_name));
   }
   if (folder) closedir(folder);
   return found;
 }
 
-// Watch this process and its future children. Only a process that listens does so: a filter
-// outlives exec and its thread does not, so a start script must not install one.
+// Starts watching this process and its future children. This runs only in a process that calls
+// `listen`. A filter survives exec but its thread does not, so a start script must not install one.
 void watch_direct_calls(void) {
   static _Atomic bool is_started;
   if (atomic_exchange(&is_started, true)) return;

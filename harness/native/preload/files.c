@@ -1,10 +1,10 @@
-// Contents of files in the data directory: writes, reads and syncs that are recorded, slow, or
+// Intercepts reads, writes and syncs of data files, to record them, slow them down or make them
 // fail.
 #include "machine.h"
 
 #include <sys/mman.h>
 
-enum { TURN_NS = 2 * MILLION };  // after which a slow sync looks whether it still has to be
+enum { SLOW_SYNC_POLL_NS = 2 * MILLION };  // how often a slow sync checks if the fault has ended
 
 static ssize_t (*real_write)(int, const void*, size_t);
 static ssize_t (*real_writev)(int, const struct iovec*, int);
@@ -12,10 +12,10 @@ static ssize_t (*real_read)(int, void*, size_t);
 static void* (*real_mmap)(void*, size_t, int, int, int, off_t);
 
 void start_files(void) {
-  real_write = replaced("write");
-  real_writev = replaced("writev");
-  real_read = replaced("read");
-  real_mmap = replaced("mmap");
+  real_write = find_original("write");
+  real_writev = find_original("writev");
+  real_read = find_original("read");
+  real_mmap = find_original("mmap");
 }
 
 bool is_data(int fd, struct stat* file) {
@@ -27,7 +27,7 @@ bool is_data(int fd, struct stat* file) {
   return found;
 }
 
-bool fails(Shared* count, int error) {
+bool inject_error(Shared* count, int error) {
   ++*count;
   errno = error;
   return true;
@@ -39,7 +39,8 @@ size_t bytes_of(const struct iovec* parts, int count) {
   return sum;
 }
 
-// Return whether a write fails; else record what it overwrites. `offset`: -1 for the descriptor's.
+// Returns whether a write must fail. Otherwise records the bytes that it overwrites. An `offset` of
+// -1 means the descriptor's current position.
 bool write_fails(int fd, int64_t offset, size_t length) {
   struct stat file;
   if (!disk || !(may_overwrite(fd, offset) || disk->full) || !length || !is_data(fd, &file))
@@ -47,7 +48,7 @@ bool write_fails(int fd, int64_t offset, size_t length) {
   if (kernel(SYS_fcntl, fd, F_GETFL) & O_APPEND) offset = file.st_size;
   if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
   if (disk->full && offset + (int64_t)length > file.st_size)
-    return fails(&disk->failed_writes, ENOSPC);
+    return inject_error(&disk->failed_writes, ENOSPC);
   record_overwrite(fd, &file, offset, length, false);
   return false;
 }
@@ -58,7 +59,7 @@ bool read_fails(int fd, int64_t offset, size_t length) {
   if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
   int64_t readable = file.st_size * (disk->unreadable - 1) / MILLION;
   return offset < file.st_size && offset + (int64_t)length > readable &&
-         fails(&disk->failed_reads, EIO);
+         inject_error(&disk->failed_reads, EIO);
 }
 
 REPLACES(ssize_t, write, int fd, const void* bytes, size_t length) {
@@ -96,7 +97,8 @@ REPLACES(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t 
 }
 ALSO(pwritev64v2, pwritev2);
 
-// The same for a copy between descriptors. Callers often ask for far more than the source has.
+// Like `write_fails`, for a copy between descriptors. The length is clamped, because callers often
+// request far more than the source contains.
 static bool copy_fails(int from, const off_t* from_offset, int to, const off_t* to_offset,
                        size_t length) {
   struct stat source;
@@ -150,14 +152,14 @@ REPLACES(ssize_t, preadv2, int fd, const struct iovec* parts, int count, off_t o
 }
 ALSO(preadv64v2, preadv2);
 
-REPLACES(ssize_t, __read_chk, int fd, void* bytes, size_t length, size_t room) {
+REPLACES(ssize_t, __read_chk, int fd, void* bytes, size_t length, size_t capacity) {
   REPLACED(__read_chk);
-  return read_fails(fd, -1, length) ? -1 : real(fd, bytes, length, room);
+  return read_fails(fd, -1, length) ? -1 : real(fd, bytes, length, capacity);
 }
 
-REPLACES(ssize_t, __pread_chk, int fd, void* bytes, size_t length, off_t offset, size_t room) {
+REPLACES(ssize_t, __pread_chk, int fd, void* bytes, size_t length, off_t offset, size_t capacity) {
   REPLACED(__pread_chk);
-  return read_fails(fd, offset, length) ? -1 : real(fd, bytes, length, offset, room);
+  return read_fails(fd, offset, length) ? -1 : real(fd, bytes, length, offset, capacity);
 }
 ALSO(__pread64_chk, __pread_chk);
 
@@ -172,7 +174,7 @@ REPLACES(int, ftruncate, int fd, off_t size) {
 ALSO(ftruncate64, ftruncate);
 
 REPLACES(int, truncate, const char* name, off_t size) {
-  if (disk && size >= 0) record_cut(AT_FDCWD, name, size);
+  if (disk && size >= 0) record_truncation(AT_FDCWD, name, size);
   return kernel(SYS_truncate, name, size);
 }
 ALSO(truncate64, truncate);
@@ -182,7 +184,7 @@ REPLACES(int, fallocate, int fd, int mode, off_t offset, off_t length) {
   struct stat file;
   if (offset >= 0 && length > 0 && announce(fd) && is_data(fd, &file)) {
     if (disk->full && !(mode & (PUNCHES | SHIFTS)) && length > file.st_size - offset)
-      return -fails(&disk->failed_writes, ENOSPC);
+      return -inject_error(&disk->failed_writes, ENOSPC);
     if (mode & (PUNCHES | ZEROES)) record_overwrite(fd, &file, offset, length, false);
     if (mode & SHIFTS) record_bypass(SHIFTED);
   }
@@ -198,7 +200,7 @@ REPLACES(int, posix_fallocate, int fd, off_t offset, off_t length) {
 }
 ALSO(posix_fallocate64, posix_fallocate);
 
-// --- changes that the journal can't follow
+// --- changes that the journal cannot track
 
 void before_mmap(int fd, int protection, int flags) {
   struct stat file;
@@ -214,7 +216,8 @@ REPLACES(void*, mmap, void* at, size_t length, int protection, int flags, int fd
 }
 ALSO(mmap64, mmap);
 
-// POSIX asynchronous I/O runs in threads of the C library. A request begins with its descriptor.
+// POSIX asynchronous I/O runs in the C library's own threads. The descriptor is the first field of
+// a request.
 static int* asynchronous(int* request) {
   struct stat file;
   if (request && is_data(*request, &file)) record_bypass(ASYNCHRONOUS);
@@ -238,11 +241,11 @@ ALSO(aio_fsync64, aio_fsync);
 static void wait_for_the_disk(int64_t number) {
   int64_t ms = disk->slow_ms;
   int64_t until = true_ns() + ms * MILLION + ms * (number * 2654435761 % MILLION);
-  while (disk->slow_ms && true_ns() < until) sleep_ns(TURN_NS);
+  while (disk->slow_ms && true_ns() < until) sleep_ns(SLOW_SYNC_POLL_NS);
 }
 
-// A sync covers what was there before it began, and counts once it has ended.
-int synced(long call, int fd) {
+// A sync covers the data written before it began, and counts only once it has succeeded.
+int sync_file(long call, int fd) {
   char path[PATH_BYTES];
   struct stat file;
   if (!data_name(fd, path)) return kernel(call, fd);
@@ -253,16 +256,16 @@ int synced(long call, int fd) {
   if (disk->slow_ms) wait_for_the_disk(number);
   if (S_ISREG(file.st_mode) && atomic_exchange(&disk->failing_sync, 0)) {
     record('F', number, values, 2, NULL, NULL);
-    return -fails(&disk->failed_syncs, EIO);
+    return -inject_error(&disk->failed_syncs, EIO);
   }
   if (kernel(call, fd) != 0) return -1;
   record(S_ISDIR(file.st_mode) ? 'D' : 'S', number, values, 2, NULL, NULL);
-  if (S_ISDIR(file.st_mode)) forget_kept(number);
+  if (S_ISDIR(file.st_mode)) remove_preserved(number);
   return 0;
 }
 
-REPLACES(int, fsync, int fd) { return synced(SYS_fsync, fd); }
-REPLACES(int, fdatasync, int fd) { return synced(SYS_fdatasync, fd); }
+REPLACES(int, fsync, int fd) { return sync_file(SYS_fsync, fd); }
+REPLACES(int, fdatasync, int fd) { return sync_file(SYS_fdatasync, fd); }
 
 REPLACES(void, sync, void) {
   if (disk) record_all();
@@ -274,7 +277,7 @@ REPLACES(int, syncfs, int fd) {
   return kernel(SYS_syncfs, fd);
 }
 
-// It is not known which file is mapped there.
+// The mapped file is unknown, so all files count as synced.
 REPLACES(int, msync, void* at, size_t length, int flags) {
   if (disk) record_all();
   return kernel(SYS_msync, at, length, flags);

@@ -1,9 +1,9 @@
-// The journal: what a loss of power may undo. harness/environments/preload/journal.py has its
-// lines, and undoes them.
+// Writes the journal of changes that a power loss may undo. The line format, and the code that
+// undoes the changes, are in harness/environments/preload/journal.py.
 //
-// Appends are not recorded, only the size that a sync has covered: so they cost nothing, and count
-// also where the C library writes by itself. Bytes that are overwritten or cut off are copied to
-// the file `before`, and a file that loses its name keeps one in `kept`, until a folder is synced.
+// Appends are not recorded; only the file size at each sync is. So appends cost nothing, and are
+// covered even when the C library writes internally. Overwritten or truncated bytes are copied to
+// the file `before`. An unlinked file gets a hard link in `kept` until a directory is synced.
 #include "machine.h"
 
 #include <dirent.h>
@@ -12,7 +12,7 @@
 
 enum { FOLDER = O_RDONLY | O_DIRECTORY | O_CLOEXEC };
 
-// Return the name of a path in the data directory, NULL if it is elsewhere.
+// Returns `path` relative to the data directory, or NULL if it is not a data path.
 const char* within_data(const char* path) {
   size_t length = strlen(data);
   if (strncmp(path, data, length) != 0) return NULL;
@@ -30,16 +30,16 @@ static ssize_t path_of(int fd, char* path) {
   return length;
 }
 
-// Return the name of an open file in the data directory, NULL if it is elsewhere. `path`: room.
+// Like `within_data`, for an open file. `path` is a buffer of PATH_BYTES that receives the result.
 const char* data_name(int fd, char* path) {
   return disk && path_of(fd, path) > 0 ? within_data(path) : NULL;
 }
 
-// The same for a name, which need not exist.
+// Like `data_name`, for a name that need not exist.
 const char* data_name_at(int folder, const char* name, char* path) {
   if (!disk) return NULL;
   int end = strlen(name);
-  while (end > 1 && name[end - 1] == '/') end--;  // the name of a folder may end with a slash
+  while (end > 1 && name[end - 1] == '/') end--;  // a directory name may end with a slash
   int base = end;
   while (base > 0 && name[base - 1] != '/') base--;
   snprintf(path, PATH_BYTES, "%.*s.", base, name);
@@ -64,7 +64,8 @@ static char* in_hex(char* to, const char* name) {
   return to;
 }
 
-// The file is opened each time: a server may close descriptors that it does not know.
+// Appends a line to the journal. The file is reopened each time, because a server may close
+// descriptors that it does not know about.
 void record(char kind, int64_t number, const int64_t* values, int count, const char* name,
             const char* other) {
   int before = errno;
@@ -84,7 +85,7 @@ void record_state(char kind, const struct stat* file, const char* name) {
   record(kind, next_number(), (int64_t[]){file->st_ino, file->st_size, modified}, 3, name, NULL);
 }
 
-// Record that every write of a file is synced.
+// Records that every write to the file is synchronous.
 void record_synchronous(const struct stat* file) {
   disk->synchronous = 1;
   record('K', next_number(), (int64_t[]){file->st_ino}, 1, NULL, NULL);
@@ -101,12 +102,13 @@ static void record_file(const struct stat* file, const char* name, enum Listing 
   if (listing != SYNCED) record_state('N', file, name);
   record('S', next_number(), (int64_t[]){file->st_ino, file->st_size}, 2, NULL, NULL);
   if (listing != WHILE_RUNNING) return;
-  // The server may have it open, and the lines that said how are gone with the previous journal.
+  // The server may have the file open, and the lines about that were in the previous journal.
   record_state('O', file, name);
   if (disk->synchronous) record_synchronous(file);
 }
 
-// `path`: the name of the folder, with `length` bytes; the names of its entries are appended to it.
+// `path` holds the directory's name, of `length` bytes. Each entry's name is appended to it in
+// turn.
 static void record_folder(int fd, char* path, int length, enum Listing listing) {
   DIR* folder = fdopendir(fd);
   if (!folder) disk->unrecorded++;
@@ -133,29 +135,30 @@ static void record_listing(enum Listing listing) {
   int64_t number = next_number();
   record_folder(kernel(SYS_openat, AT_FDCWD, data, FOLDER), path, 0, listing);
   record('B', number, NULL, 0, NULL, NULL);
-  forget_kept(number);
+  remove_preserved(number);
   errno = before;
 }
 
-// Record that all files and names are on the disk as they are now.
+// Records that all files and directory entries are durable in their current state.
 void record_all(void) { record_listing(SYNCED); }
 
-// Begin a journal: all that a machine finds when it starts is on its disk. `anew`: also if there is
-// one.
-void begin_journal(bool anew) {
-  int fd = open_own("journal", O_WRONLY | O_CREAT | (anew ? O_TRUNC : O_EXCL));
+// Starts a journal, treating all existing files as durable. If a journal already exists, it is
+// replaced only with `restart`.
+void begin_journal(bool restart) {
+  int fd = open_own("journal", O_WRONLY | O_CREAT | (restart ? O_TRUNC : O_EXCL));
   if (fd < 0) return;
   close(fd);
   disk->unrecorded = 0;
-  if (!anew) disk->saved = 0;
-  // A program that bypassed the library may do so again before it listens, where nothing sees it.
+  if (!restart) disk->saved = 0;
+  // A program that bypassed the library may do so again before it listens, which would go
+  // undetected. So earlier bypasses carry over.
   int64_t bypassed = atomic_exchange(&disk->bypassed, 0);
   for (int kind = 0; kind < BYPASS_KINDS; kind++)
     if (bypassed & 1 << kind) record_bypass(kind);
-  record_listing(anew ? WHILE_RUNNING : AT_BOOT);
+  record_listing(restart ? WHILE_RUNNING : AT_BOOT);
 }
 
-// Record that bytes of a file are about to be overwritten, or cut off.
+// Saves and records the bytes of a file that are about to be overwritten or truncated.
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts) {
   if (offset + length > file->st_size) length = file->st_size - offset;
   if (length <= 0) return;
@@ -166,9 +169,9 @@ void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t l
   int to = open_own("before", O_WRONLY | O_CREAT);
   int64_t at = atomic_fetch_add(&disk->saved, length), copied = 0;
   while (copied < length) {
-    int64_t most =
+    int64_t chunk_bytes =
         length - copied < (int64_t)sizeof bytes ? length - copied : (int64_t)sizeof bytes;
-    int64_t got = kernel(SYS_pread64, from, bytes, most, offset + copied);
+    int64_t got = kernel(SYS_pread64, from, bytes, chunk_bytes, offset + copied);
     if (got <= 0 || kernel(SYS_pwrite64, to, bytes, got, at + copied) != got) break;
     copied += got;
   }
@@ -180,8 +183,8 @@ void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t l
   errno = before;
 }
 
-// Give a file that is about to lose its name another one.
-void keep(int folder, const char* name, int64_t number) {
+// Hard-links a file that is about to be unlinked or replaced, so that it can be restored.
+void preserve_file(int folder, const char* name, int64_t number) {
   char path[PATH_BYTES + 64];
   int length = snprintf(path, sizeof path, "%s/" OWN "/kept", data);
   mkdir(path, 0700);
@@ -190,10 +193,10 @@ void keep(int folder, const char* name, int64_t number) {
     disk->unrecorded++;
 }
 
-void forget_kept(int64_t before) {
+void remove_preserved(int64_t before) {
   int fd = open_own("kept", O_RDONLY | O_DIRECTORY);
   DIR* folder = fd < 0 ? NULL : fdopendir(fd);
   for (struct dirent* entry; folder && (entry = readdir(folder));)
-    if (number_in(entry->d_name) < before) kernel(SYS_unlinkat, fd, entry->d_name, 0);
+    if (parse_int(entry->d_name) < before) kernel(SYS_unlinkat, fd, entry->d_name, 0);
   if (folder) closedir(folder);
 }

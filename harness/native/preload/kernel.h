@@ -1,7 +1,8 @@
-// System calls of the library itself. They do not go through `syscall`, which the library replaces.
+// The library's own system calls. They cannot use `syscall`, which the library intercepts.
 //
 // Each call carries a cookie in the upper half of its sixth argument, so that the filter in
-// direct.c can tell it from a call that bypasses the library. The filtered calls ignore those bits.
+// direct.c can distinguish it from a call that bypasses the library. The filtered calls ignore
+// those bits.
 #pragma once
 
 #include <errno.h>

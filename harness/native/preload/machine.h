@@ -1,12 +1,13 @@
-// The preloaded library: a disk and a clock of its own for one process, without root.
+// An LD_PRELOAD library that injects disk and clock faults into a process, without root.
 //
-// It replaces functions of the C library. What it is to do stands in two pages that all processes
-// of a machine map, so the usual call costs a load from memory. The harness changes them by loading
-// the library into a shell, with an order in a variable (start.c): a host needs nothing else.
+// It intercepts functions of the C library. The active faults are stored in two shared memory pages
+// that all processes of a machine map, so a call without faults costs one memory load. The harness
+// changes those pages by preloading the library into a shell with a command in an environment
+// variable (see start.c), so the host needs no other software.
 //
-// It is linked against no C library, and uses only what glibc and musl lay out alike on 64-bit
-// machines, so one file serves both. A file system in user space (lazyfs) was rejected: it needs
-// /dev/fuse and a mount, which laptops and containers seldom allow.
+// The library is not linked against any C library, and uses only structures that glibc and musl lay
+// out identically on 64-bit machines, so one binary serves both. A FUSE file system such as lazyfs
+// would need /dev/fuse and a mount, which laptops and containers seldom allow.
 #pragma once
 
 #define _GNU_SOURCE
@@ -24,36 +25,39 @@
 #include "kernel.h"
 
 enum { PATH_BYTES = 4096, MILLION = 1000000, NANOS = 1000000000 };
-#define OWN ".harness"  // the library's folder in the data directory
+#define OWN ".harness"  // the library's subdirectory of the data directory
 
 typedef _Atomic int64_t Shared;
 
 struct Disk {
-  // What the harness has set. `unreadable`: 0, or 1 more than the millionths of each file that can
-  // be read.
+  // Faults set by the harness. `unreadable` is 0 for no fault, or 1 + the readable fraction of each
+  // file in millionths.
   Shared slow_ms, failing_sync, full, unreadable;
-  // What has happened. `unrecorded`: lines that the journal lacks.
+  // Counters. `unrecorded` counts the lines that are missing from the journal.
   Shared syncs, failed_syncs, failed_writes, failed_reads, listens, unrecorded;
-  Shared numbered, saved;  // lines of the journal; bytes of the file `before`
-  // `bypassed`: a bit for each `Bypass`. `unwatched`: a server runs without the filter of direct.c.
-  // `synchronous`: a file was opened with O_DSYNC.
+  Shared numbered, saved;  // lines in the journal; bytes in the file `before`
+  // - `bypassed`: a bit for each `Bypass` that occurred.
+  // - `unwatched`: a server is running without the filter of direct.c.
+  // - `synchronous`: a file was opened with O_DSYNC.
   Shared bypassed, unwatched, synchronous;
 };
 
-// Ways to change or sync a data file that the journal can't follow. journal.py has their numbers.
+// Ways to change or sync a data file that the journal cannot track. The values must match
+// journal.py.
 enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
 
 struct Clocks {
-  Shared changes;  // odd during one
-  // Both clocks were `skew_ns` ahead at `since_ns`, and run `ppm` fast; the wall clock has jumped.
+  Shared changes;  // a sequence lock: odd during an update
+  // Both clocks were `skew_ns` ahead at true time `since_ns`, and run `ppm` fast. The wall clock is
+  // a further `jumped_ns` ahead.
   Shared since_ns, skew_ns, ppm, jumped_ns;
 };
 
-extern struct Disk* disk;  // both are NULL until the library has started
+extern struct Disk* disk;  // both are NULL until the library is initialized
 extern struct Clocks* clocks;
-extern char data[PATH_BYTES];  // the data directory, without links
+extern char data[PATH_BYTES];  // the data directory, with symlinks resolved
 
-// Define a function under a name of the C library, whatever its headers say of that name.
+// Defines a replacement for a C library function, regardless of how the headers declare that name.
 #define REPLACES(type, name, ...)                                                     \
   __attribute__((visibility("default"))) type our_##name(__VA_ARGS__) __asm__(#name); \
   type our_##name(__VA_ARGS__)
@@ -61,14 +65,14 @@ extern char data[PATH_BYTES];  // the data directory, without links
   __attribute__((visibility("default"), alias(#name))) __typeof__(our_##name) our_##other __asm__( \
       #other)
 
-// Within such a function: have `real` be the one of the C library.
+// Inside a replacement, declares `real` as the C library's original function.
 #define REPLACED(name)                         \
   static __typeof__(our_##name)* _Atomic real; \
-  if (!real) real = replaced(#name)
+  if (!real) real = find_original(#name)
 
 // start.c
-int64_t number_in(const char* text);
-void* replaced(const char* name);  // returns the function of the C library
+int64_t parse_int(const char* text);
+void* find_original(const char* name);  // returns the C library's original function
 int open_own(const char* name, int flags);
 
 // clocks.c
@@ -80,12 +84,12 @@ void sleep_ns(int64_t ns);
 // files.c
 void start_files(void);
 bool is_data(int fd, struct stat* file);
-bool fails(Shared* count, int error);
+bool inject_error(Shared* count, int error);
 size_t bytes_of(const struct iovec* parts, int count);
 bool write_fails(int fd, int64_t offset, size_t length);
 bool read_fails(int fd, int64_t offset, size_t length);
 void before_mmap(int fd, int protection, int flags);
-int synced(long call, int fd);
+int sync_file(long call, int fd);
 
 // descriptors.c
 void start_descriptors(void);
@@ -94,7 +98,7 @@ bool announce(int fd);
 bool may_overwrite(int fd, int64_t offset);
 void mark_positioned(int fd);
 bool is_positioned(int fd);
-void record_cut(int folder, const char* name, int64_t size);
+void record_truncation(int folder, const char* name, int64_t size);
 bool before_open(int folder, const char* name, int flags);
 int after_open(int fd, int flags, bool is_new);
 int open_at(int folder, const char* name, int flags, mode_t mode);
@@ -117,5 +121,5 @@ void record_bypass(enum Bypass kind);
 void record_all(void);
 void begin_journal(bool anew);
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length, bool cuts);
-void keep(int folder, const char* name, int64_t number);
-void forget_kept(int64_t before);
+void preserve_file(int folder, const char* name, int64_t number);
+void remove_preserved(int64_t before);

@@ -1,7 +1,7 @@
-// Names of files in the data directory: renames, links and removals are recorded.
+// Records renames, links and removals of files in the data directory.
 //
-// A rename or a removal is recorded before it is made; one that then fails is recognized by the
-// names that exist in the end.
+// A rename or removal is recorded before it is performed. If it then fails, that is detected later
+// from the names that exist.
 #include "machine.h"
 
 enum { NO_REPLACE = 1, EXCHANGE = 2 };  // flags of renameat2
@@ -20,7 +20,7 @@ static void record_removal(int folder, const char* name) {
   const char* old = data_name_at(folder, name, path);
   if (!old || !is_file_at(folder, name, &file)) return;
   int64_t number = next_number(), inode = file.st_ino;
-  keep(folder, name, number);
+  preserve_file(folder, name, number);
   record('U', number, &inode, 1, old, NULL);
 }
 
@@ -40,7 +40,7 @@ REPLACES(int, renameat2, int from_folder, const char* from, int to_folder, const
       record('X', next_number(), (int64_t[]){file.st_ino, lost.st_ino}, 2, old, new);
   } else if (moves_file && new) {
     int64_t number = next_number();
-    if (replaces) keep(to_folder, to, number);
+    if (replaces) preserve_file(to_folder, to, number);
     record('R', number, (int64_t[]){file.st_ino, replaces ? file.st_size : 0}, 2, old, new);
   } else if (moves_file) {
     record_removal(from_folder, from);

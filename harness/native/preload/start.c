@@ -1,8 +1,9 @@
-// How the library starts, and the orders of the harness.
+// Initializes the library, and executes the harness's control commands.
 //
-// HARNESS_DATA is the data directory; without it the library changes nothing. HARNESS_CLOCK is the
-// file of the machine's clocks, if several processes share them. With HARNESS_ORDER="WORD NUMBER"
-// the library obeys, prints its counters and ends the process before its program begins.
+// - HARNESS_DATA is the data directory. Without it, the library changes nothing.
+// - HARNESS_CLOCK is the file that holds the machine's clocks, if several processes share them.
+// - With HARNESS_ORDER="COMMAND NUMBER", the library executes that command, prints its counters,
+//   and exits before the program starts.
 #include "machine.h"
 
 #include <dlfcn.h>
@@ -22,7 +23,7 @@ static _Noreturn void give_up(const char* what, const char* name) {
   _exit(97);
 }
 
-void* replaced(const char* name) {
+void* find_original(const char* name) {
   if (!dlsym) give_up("find", "dlsym, preload libdl.so.2 with it");
   return dlsym(RTLD_NEXT, name);
 }
@@ -33,7 +34,7 @@ int open_own(const char* name, int flags) {
   return kernel(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
 }
 
-static void* mapped(int fd, const char* name) {
+static void* map_page(int fd, const char* name) {
   if (fd < 0 || kernel(SYS_ftruncate, fd, 4096L) != 0) give_up("make", name);
   void* page = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
   if (page == MAP_FAILED) give_up("map", name);
@@ -41,7 +42,7 @@ static void* mapped(int fd, const char* name) {
   return page;
 }
 
-int64_t number_in(const char* text) {
+int64_t parse_int(const char* text) {
   bool negative = *text == '-';
   int64_t found = 0;
   for (text += negative; *text >= '0' && *text <= '9'; text++) found = 10 * found + *text - '0';
@@ -58,10 +59,10 @@ static void set_clocks(int64_t ppm, int64_t jumped_ns) {
   clocks->changes++;
 }
 
-static _Noreturn void obey(const char* order) {
-  const char* space = strchr(order, ' ');
-  int64_t value = space ? number_in(space + 1) : 0;
-#define IS(word) (strncmp(order, word " ", sizeof word) == 0)
+static _Noreturn void run_command(const char* command) {
+  const char* space = strchr(command, ' ');
+  int64_t value = space ? parse_int(space + 1) : 0;
+#define IS(word) (strncmp(command, word " ", sizeof word) == 0)
   if (IS("slow")) disk->slow_ms = value;
   if (IS("sync")) disk->failing_sync = value;
   if (IS("write")) disk->full = value;
@@ -69,7 +70,7 @@ static _Noreturn void obey(const char* order) {
   if (IS("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
   if (IS("begin")) begin_journal(true);
-  if (IS("calm")) {  // a monotonic clock can't be set back
+  if (IS("calm")) {  // a monotonic clock cannot be set back, so its skew remains
     disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = 0;
     set_clocks(0, clocks->jumped_ns);
     set_clocks(0, -clocks->skew_ns);
@@ -87,24 +88,25 @@ __attribute__((constructor)) static void start(void) {
   start_clocks();
   start_files();
   start_descriptors();
-  const char *given = getenv("HARNESS_DATA"), *shared = getenv("HARNESS_CLOCK");
-  if (!given) return;
-  if (!realpath(given, data)) give_up("find", given);
+  const char *data_dir = getenv("HARNESS_DATA"), *shared = getenv("HARNESS_CLOCK");
+  if (!data_dir) return;
+  if (!realpath(data_dir, data)) give_up("find", data_dir);
   char own[PATH_BYTES + 64];
   snprintf(own, sizeof own, "%s/" OWN, data);
   mkdir(own, 0700);
   int flags = O_RDWR | O_CREAT | O_CLOEXEC;
   int fd = shared ? kernel(SYS_openat, AT_FDCWD, shared, flags, 0600) : open_own("clocks", flags);
-  clocks = mapped(fd, shared ? shared : own);
-  disk = mapped(open_own("disk", flags), own);
-  const char* order = getenv("HARNESS_ORDER");
-  if (order) obey(order);
+  clocks = map_page(fd, shared ? shared : own);
+  disk = map_page(open_own("disk", flags), own);
+  const char* command = getenv("HARNESS_ORDER");
+  if (command) run_command(command);
   begin_journal(false);
   adopt_descriptors();
   errno = before;
 }
 
-// The process that listens is the server, whatever has started it, and calls the C library.
+// Marks this process as the server, whatever started it. It also shows that the server uses the C
+// library.
 REPLACES(int, listen, int fd, int backlog) {
   if (disk) {
     disk->listens++;

@@ -1,6 +1,6 @@
-// Standard I/O. The C library flushes a FILE by internal calls that no preloaded library can
-// replace, so an overwrite is recorded when its bytes enter the buffer.
-#define __NO_INLINE__ 1  // else glibc's headers define some of these functions, too
+// Intercepts stdio. The C library flushes a FILE through internal calls that a preloaded library
+// cannot intercept, so an overwrite is recorded when its bytes enter the buffer.
+#define __NO_INLINE__ 1  // otherwise glibc's headers define some of these functions too
 #include "machine.h"
 
 #include <stdarg.h>
@@ -14,7 +14,7 @@ static int flags_of(const char* mode) {
 }
 
 static int descriptor_of(FILE* file) {
-  int before = errno, fd = disk && file ? fileno(file) : -1;  // a stream in memory has none
+  int before = errno, fd = disk && file ? fileno(file) : -1;  // a memory stream has none
   errno = before;
   return fd;
 }
@@ -70,7 +70,7 @@ REPLACES(void, rewind, FILE* file) {
 
 // --- writing
 
-// Record what a buffered write is about to overwrite; returns the stream.
+// Records the bytes that a buffered write is about to overwrite. Returns `file`.
 static FILE* writing(FILE* file, size_t length) {
   struct stat seen;
   int fd = descriptor_of(file), before = errno;
@@ -83,7 +83,7 @@ static FILE* writing(FILE* file, size_t length) {
   return file;
 }
 
-// Have ferror report a failure: glibc and musl both use this bit of the first word of a FILE.
+// Sets the stream's error flag. glibc and musl both use this bit of the first word of a FILE.
 static size_t failed(FILE* file) {
   *(int*)file |= 32;
   return 0;
@@ -94,7 +94,7 @@ static size_t failed(FILE* file) {
     REPLACED(name);                                                                   \
     struct stat seen;                                                                 \
     if (disk && disk->full && size && count && is_data(descriptor_of(file), &seen) && \
-        fails(&disk->failed_writes, ENOSPC))                                          \
+        inject_error(&disk->failed_writes, ENOSPC))                                   \
       return failed(file);                                                            \
     return real(bytes, size, count, writing(file, size * count));                     \
   }

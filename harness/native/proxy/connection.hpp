@@ -1,8 +1,8 @@
-// A connection through a link: two sockets, and a pipe from each to the other.
+// A proxied connection: two sockets, and a pipe in each direction between them.
 //
-// A cut pipe holds its bytes while the sockets stay open, as in a network partition: after healing
-// they arrive in order, those of a sender that closed or reset meanwhile included, and then its
-// end.
+// A blocked pipe buffers its bytes while the sockets stay open, as TCP does in a network partition.
+// After healing, the bytes arrive in order, even if the sender has closed or reset the connection
+// in the meantime. The close or reset arrives last.
 #pragma once
 
 #include <netinet/in.h>
@@ -22,7 +22,7 @@
 
 #include "proxy/flow.hpp"
 #include "proxy/poller.hpp"
-#include "resp/naming.hpp"
+#include "resp/address_rewriter.hpp"
 #include "resp/recorder.hpp"
 
 #ifndef MSG_NOSIGNAL
@@ -33,38 +33,38 @@ namespace harness {
 
 class Connection;
 
-// What all connections share.
-struct Surroundings {
+// State shared by all connections.
+struct ProxyContext {
   Poller poller;
   std::mt19937_64 rng;
-  std::set<std::pair<int64_t, Pipe*>> timers;  // when pipes have bytes that are due
-  std::vector<Connection*> over;               // have ended, and can be deleted
+  std::set<std::pair<int64_t, Pipe*>> timers;  // (due time, pipe) for delayed bytes
+  std::vector<Connection*> finished;           // connections that can be deleted
 };
 
-// One of the two sockets.
+// One of a connection's two sockets.
 struct End {
-  enum State { AWAITED, OPEN, GONE };
+  enum State { PENDING, OPEN, GONE };
 
   Connection& connection;
-  State state = AWAITED;
+  State state = PENDING;
   int fd = -1;
-  bool reads = false, writes = false;  // what the poller waits for
+  bool reads = false, writes = false;  // the events that the poller waits for
 };
 
-enum class Last : uint8_t { NONE, CLOSED, RESET };
+enum class Termination : uint8_t { NONE, CLOSED, RESET };
 
 // One direction of a connection.
 class Pipe {
  public:
-  // A pipe that holds more stops reading its source, as with a full TCP window.
-  static constexpr size_t HELD_BYTES_MAX = 16 << 20;
+  // Beyond this, the pipe stops reading its source, as with a full TCP window.
+  static constexpr size_t MAX_HELD_BYTES = 16 << 20;
 
   End &source, &sink;
   bool ended = false;   // the source closed or was reset
-  bool silent = false;  // it alone is cut, not its flow
+  bool silent = false;  // blocked individually, independently of its flow
 
-  Pipe(Flow& flow, End& from, End& to, Surroundings& around)
-      : source(from), sink(to), flow_(flow), around_(around) {
+  Pipe(Flow& flow, End& from, End& to, ProxyContext& context)
+      : source(from), sink(to), flow_(flow), context_(context) {
     flow.pipes.push_back(this);
   }
   Pipe(const Pipe&) = delete;
@@ -75,12 +75,12 @@ class Pipe {
 
   const Flow& flow() const { return flow_; }
   size_t held() const { return held_; }
-  // Whether nothing more can reach the sink.
+  // Returns whether nothing more can reach the sink.
   bool done() const { return closed_ || sink.state == End::GONE; }
-  bool wants_bytes() const { return !ended && !full_ && !choked_; }
-  bool wants_room() const { return choked_; }
+  bool wants_read() const { return !ended && !full_ && !sink_full_; }
+  bool wants_write() const { return sink_full_; }
 
-  // The source has sent these bytes.
+  // Takes bytes from the source, and forwards or queues them.
   void feed(std::string_view data) {
     if (discards_) {
       flow_.dropped += static_cast<int64_t>(data.size());
@@ -95,61 +95,62 @@ class Pipe {
       flow_.delayed += static_cast<int64_t>(data.size());
     }
     held_ += data.size();
-    full_ = full_ || held_ > HELD_BYTES_MAX;
-    if (!flow_.shaped() && !queue_.empty() && queue_.back().last == Last::NONE &&
-        queue_.back().data.size() < JOINED_BYTES)
-      queue_.back().data.append(
-          data);  // else many short pieces would take far more than their size
+    full_ = full_ || held_ > MAX_HELD_BYTES;
+    // Coalesce small chunks, whose queue items would take far more memory than their data.
+    if (!flow_.shaped() && !queue_.empty() && queue_.back().termination == Termination::NONE &&
+        queue_.back().data.size() < MAX_COALESCED_BYTES)
+      queue_.back().data.append(data);
     else
-      put(std::string(data), Last::NONE);
+      put(std::string(data), Termination::NONE);
     pump();
   }
 
-  // Queue the end of the source behind the held bytes.
-  void end(Last how) {
+  // Queues the source's close or reset behind the held bytes.
+  void end(Termination how) {
     if (ended) return;
     ended = true;
     put({}, how);
     pump();
   }
 
-  // Deliver what is queued and due.
+  // Delivers the queued items that are due.
   void pump() {
     stop_timer();
-    while (!queue_.empty() && sink.state == End::OPEN && !flow_.cut && !silent && !choked_) {
+    while (!queue_.empty() && sink.state == End::OPEN && !flow_.cut && !silent && !sink_full_) {
       Item& item = queue_.front();
-      if (!flow_.clear() && item.due > monotonic_ns() + SOON_NS) {
+      if (!flow_.clear() && item.due > monotonic_ns() + TIMER_SLACK_NS) {
         timer_ = item.due;
-        around_.timers.emplace(timer_, this);
+        context_.timers.emplace(timer_, this);
         break;
       }
-      if (item.last != Last::NONE) {
-        Last how = item.last;
+      if (item.termination != Termination::NONE) {
+        Termination how = item.termination;
         queue_.pop_front();
         pass_end(how);
         break;
       }
-      size_t taken = write(std::string_view(item.data).substr(taken_));
-      held_ -= taken;
-      taken_ += taken;
-      if (taken_ < item.data.size()) break;
-      taken_ = 0;
+      size_t written = write(std::string_view(item.data).substr(head_sent_));
+      held_ -= written;
+      head_sent_ += written;
+      if (head_sent_ < item.data.size()) break;
+      head_sent_ = 0;
       queue_.pop_front();
     }
-    full_ = full_ && held_ >= HELD_BYTES_MAX / 2;
+    full_ = full_ && held_ >= MAX_HELD_BYTES / 2;
   }
 
-  // The socket of the sink has room again.
+  // Called when the sink's socket becomes writable again.
   void continue_writing() {
-    choked_ = false;
+    sink_full_ = false;
     pump();
   }
 
-  // Drop the held bytes and all later ones: the source was killed. A queued end is kept.
+  // Drops the held bytes and all later ones, because the source was killed. A queued close or reset
+  // is still delivered.
   void drop() {
-    std::erase_if(queue_, [](const Item& item) { return item.last == Last::NONE; });
+    std::erase_if(queue_, [](const Item& item) { return item.termination == Termination::NONE; });
     flow_.dropped += static_cast<int64_t>(held_);
-    held_ = taken_ = 0;
+    held_ = head_sent_ = 0;
     discards_ = true;
     full_ = false;
   }
@@ -158,50 +159,51 @@ class Pipe {
   struct Item {
     int64_t due;
     std::string data;
-    Last last;
+    Termination termination;
   };
-  static constexpr int64_t SOON_NS = 500'000;
-  static constexpr size_t JOINED_BYTES = 1 << 16;
+  static constexpr int64_t TIMER_SLACK_NS = 500'000;
+  static constexpr size_t MAX_COALESCED_BYTES = 1 << 16;
 
   Flow& flow_;
-  Surroundings& around_;
+  ProxyContext& context_;
   std::deque<Item> queue_;
-  size_t held_ = 0, taken_ = 0;  // bytes in the queue; those of its head that the sink has
+  size_t held_ = 0, head_sent_ = 0;  // bytes queued; bytes of the first item already sent
   int64_t last_due_ = 0, timer_ = 0;
-  bool full_ = false;      // the source is not read: too much is held
-  bool choked_ = false;    // the buffer of the sink's socket is full
-  bool discards_ = false;  // the source was killed, and its remaining bytes are dropped
-  bool closed_ = false;    // the end was passed on to the sink
+  bool full_ = false;       // too much is held, so the source is not being read
+  bool sink_full_ = false;  // the sink's socket buffer is full
+  bool discards_ = false;   // the source was killed, and its remaining bytes are dropped
+  bool closed_ = false;     // the close or reset was delivered to the sink
 
-  void put(std::string data, Last last) {
-    last_due_ = flow_.due(monotonic_ns(), last_due_, data.size(), around_.rng);
-    queue_.push_back({last_due_, std::move(data), last});
+  void put(std::string data, Termination termination) {
+    last_due_ = flow_.due(monotonic_ns(), last_due_, data.size(), context_.rng);
+    queue_.push_back({last_due_, std::move(data), termination});
   }
 
   void stop_timer() {
-    if (timer_ != 0) around_.timers.erase({timer_, this});
+    if (timer_ != 0) context_.timers.erase({timer_, this});
     timer_ = 0;
   }
 
   inline size_t write(std::string_view data);
-  inline void pass_end(Last how);
+  inline void pass_end(Termination how);
 };
 
 class Connection {
  public:
   const uint64_t number;
 
-  // `accepted`: the socket of the client. The other one is given to `connect`.
-  Connection(uint64_t its_number, int accepted, Flow& there, Flow& back, Surroundings& around,
-             std::unique_ptr<Conversation> conversation, std::unique_ptr<Naming> naming)
-      : number(its_number),
-        around_(around),
-        conversation_(std::move(conversation)),
-        naming_(std::move(naming)),
+  // `accepted` is the client's socket. The server's socket is passed to `connect` later.
+  Connection(uint64_t id, int accepted, Flow& upstream, Flow& downstream, ProxyContext& context,
+             std::unique_ptr<ConnectionRecorder> recorder,
+             std::unique_ptr<AddressRewriter> rewriter)
+      : number(id),
+        context_(context),
+        recorder_(std::move(recorder)),
+        rewriter_(std::move(rewriter)),
         client_{*this},
         server_{*this},
-        there_(there, client_, server_, around),
-        back_(back, server_, client_, around) {
+        upstream_(upstream, client_, server_, context),
+        downstream_(downstream, server_, client_, context) {
     open(client_, accepted);
   }
   Connection(const Connection&) = delete;
@@ -210,16 +212,16 @@ class Connection {
     shut(server_, false);
   }
 
-  bool is_over() const { return over_; }
-  // Whether the client has not given up.
-  bool waits() const { return !over_ && !there_.ended; }
-  bool is_recorded() const { return conversation_ != nullptr; }
-  const Flow& there() const { return there_.flow(); }
+  bool is_finished() const { return finished_; }
+  // Returns whether the client is still connected.
+  bool waits() const { return !finished_ && !upstream_.ended; }
+  bool is_recorded() const { return recorder_ != nullptr; }
+  const Flow& upstream() const { return upstream_.flow(); }
 
   void connect(int dialled) {
-    if (conversation_) conversation_->connected(dialled);
+    if (recorder_) recorder_->connected(dialled);
     open(server_, dialled);
-    there_.pump();
+    upstream_.pump();
     watch();
   }
 
@@ -230,60 +232,60 @@ class Connection {
   }
 
   void pump() {
-    there_.pump();
-    back_.pump();
+    upstream_.pump();
+    downstream_.pump();
     watch();
   }
 
   void silence(bool silent) {
-    there_.silent = back_.silent = silent;
+    upstream_.silent = downstream_.silent = silent;
     pump();
   }
 
   void drop(Flow& flow) {
-    for (Pipe* pipe : {&there_, &back_})
+    for (Pipe* pipe : {&upstream_, &downstream_})
       if (&pipe->flow() == &flow) pipe->drop();
     watch();
   }
 
-  // A socket has taken so many bytes.
-  void took(const End& end, size_t bytes) {
-    if (conversation_ && &end == &client_) conversation_->heard(bytes);
+  // Called when a socket has accepted `bytes` bytes for sending.
+  void on_sent(const End& end, size_t bytes) {
+    if (recorder_ && &end == &client_) recorder_->delivered(bytes);
   }
 
-  // A socket was reset by its peer. What it sent before is still passed on.
-  void lose(End& end) {
+  // Handles a reset by the peer of `end`. The bytes that it sent earlier are still delivered.
+  void on_reset(End& end) {
     if (end.state != End::OPEN) return;
-    note_end(end);
+    record_close(end);
     shut(end, false);
-    out_of(end).end(Last::RESET);
+    out_of(end).end(Termination::RESET);
   }
 
-  // Close one socket with a TCP reset.
+  // Closes one socket with a TCP reset.
   void abort(End& end) { shut(end, true); }
 
-  // Reset both sockets; what is held is lost.
+  // Resets both sockets, and discards the held bytes.
   void reset() {
-    note_end(server_);
+    record_close(server_);
     finish(true);
   }
 
  private:
   static constexpr size_t READ_BYTES = 1 << 16;
 
-  Surroundings& around_;
-  std::unique_ptr<Conversation> conversation_;
-  std::unique_ptr<Naming> naming_;
+  ProxyContext& context_;
+  std::unique_ptr<ConnectionRecorder> recorder_;
+  std::unique_ptr<AddressRewriter> rewriter_;
   End client_, server_;
-  Pipe there_, back_;
-  bool over_ = false;
+  Pipe upstream_, downstream_;
+  bool finished_ = false;
 
-  Pipe& out_of(const End& end) { return &end == &client_ ? there_ : back_; }
-  Pipe& into(const End& end) { return &end == &client_ ? back_ : there_; }
+  Pipe& out_of(const End& end) { return &end == &client_ ? upstream_ : downstream_; }
+  Pipe& into(const End& end) { return &end == &client_ ? downstream_ : upstream_; }
 
   void open(End& end, int fd) {
     int on = 1;
-    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);  // no use for a Unix socket
+    setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);  // has no effect on a Unix socket
     end.fd = fd;
     end.state = End::OPEN;
     watch();
@@ -293,45 +295,46 @@ class Connection {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
-    if (got < 0) return lose(end);
+    if (got < 0) return on_reset(end);
     if (got == 0) {
-      note_end(end);
-      out_of(end).end(Last::CLOSED);
+      record_close(end);
+      out_of(end).end(Termination::CLOSED);
       return;
     }
     std::string_view data(buffer, static_cast<size_t>(got));
-    if (naming_) {
+    if (rewriter_) {
       if (&end == &client_)
-        naming_->asked(data);
+        rewriter_->on_request(data);
       else
-        data = naming_->answered(data);
+        data = rewriter_->on_reply(data);
     }
-    if (conversation_) {
+    if (recorder_) {
       if (&end == &client_)
-        conversation_->sent(data);
+        recorder_->sent(data);
       else
-        conversation_->replied(data);
+        recorder_->replied(data);
     }
     out_of(end).feed(data);
   }
 
-  void note_end(const End& end) {
-    if (conversation_) conversation_->closed(&end == &client_ ? 'a' : 's');
+  void record_close(const End& end) {
+    if (recorder_) recorder_->closed(&end == &client_ ? 'a' : 's');
   }
 
-  // Have the poller wait for what is wanted now, and end the connection if nothing is.
+  // Updates the poller's interest in both sockets, or finishes the connection if both pipes are
+  // done.
   void watch() {
-    if (over_) return;
-    if (there_.done() && back_.done()) return finish(false);
+    if (finished_) return;
+    if (upstream_.done() && downstream_.done()) return finish(false);
     for (End* end : {&client_, &server_}) {
       if (end->state != End::OPEN) continue;
-      watch(*end, out_of(*end).wants_bytes(), into(*end).wants_room());
+      watch(*end, out_of(*end).wants_read(), into(*end).wants_write());
     }
   }
 
   void watch(End& end, bool reads, bool writes) {
     if (reads == end.reads && writes == end.writes) return;
-    around_.poller.watch(end.fd, &end, end.reads || end.writes, reads, writes);
+    context_.poller.watch(end.fd, &end, end.reads || end.writes, reads, writes);
     end.reads = reads;
     end.writes = writes;
   }
@@ -339,44 +342,45 @@ class Connection {
   void shut(End& end, bool with_reset) {
     if (end.state == End::OPEN) {
       watch(end, false, false);
-      linger at_once{1, 0};
-      if (with_reset) setsockopt(end.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
+      linger reset_on_close{1, 0};
+      if (with_reset)
+        setsockopt(end.fd, SOL_SOCKET, SO_LINGER, &reset_on_close, sizeof reset_on_close);
       close(end.fd);
     }
     end.state = End::GONE;
   }
 
   void finish(bool with_reset) {
-    if (over_) return;
-    over_ = true;
+    if (finished_) return;
+    finished_ = true;
     shut(client_, with_reset);
     shut(server_, with_reset);
-    if (conversation_) conversation_->end();
-    around_.over.push_back(this);
+    if (recorder_) recorder_->end();
+    context_.finished.push_back(this);
   }
 };
 
 inline size_t Pipe::write(std::string_view data) {
-  size_t taken = 0;
-  while (taken < data.size()) {
-    ssize_t sent = send(sink.fd, data.data() + taken, data.size() - taken, MSG_NOSIGNAL);
+  size_t written = 0;
+  while (written < data.size()) {
+    ssize_t sent = send(sink.fd, data.data() + written, data.size() - written, MSG_NOSIGNAL);
     if (sent < 0 && errno == EINTR) continue;
     if (sent < 0 && errno != EAGAIN) {
-      sink.connection.lose(sink);
+      sink.connection.on_reset(sink);
       break;
     }
-    choked_ = sent < 0;
-    if (choked_) break;
-    taken += static_cast<size_t>(sent);
+    sink_full_ = sent < 0;
+    if (sink_full_) break;
+    written += static_cast<size_t>(sent);
   }
-  flow_.passed += static_cast<int64_t>(taken);
-  if (taken > 0) sink.connection.took(sink, taken);
-  return taken;
+  flow_.passed += static_cast<int64_t>(written);
+  if (written > 0) sink.connection.on_sent(sink, written);
+  return written;
 }
 
-inline void Pipe::pass_end(Last how) {
+inline void Pipe::pass_end(Termination how) {
   closed_ = true;
-  if (how == Last::RESET)
+  if (how == Termination::RESET)
     sink.connection.abort(sink);
   else
     shutdown(sink.fd, SHUT_WR);  // fails if its peer has just reset it

@@ -1,6 +1,7 @@
-// Which sockets are ready: epoll where there is one, elsewhere poll(2). Both are level-triggered.
-// A socket of which nothing is wanted is not watched at all: else one that its peer has closed
-// would be reported for ever.
+// Level-triggered socket polling, with epoll where available and poll(2) elsewhere.
+//
+// A socket with no requested events is removed from the set. Otherwise a socket that its peer has
+// closed would be reported on every call.
 #pragma once
 
 #include <poll.h>
@@ -20,7 +21,7 @@ namespace harness {
 
 struct Ready {
   void* owner;
-  bool reads, writes;  // both, if the connection has an error
+  bool reads, writes;  // both are set if the connection has an error
 };
 
 #ifdef HARNESS_EPOLL
@@ -33,10 +34,10 @@ class Poller {
   Poller(const Poller&) = delete;
   ~Poller() { close(epoll_); }
 
-  // Is readable while a socket is ready, for an event loop.
+  // Returns a descriptor that is readable while any socket is ready, for use in an event loop.
   int fileno() const { return epoll_; }
 
-  // `watched`: whether anything was wanted of the socket until now.
+  // `watched`: whether the socket is currently in the set.
   void watch(int fd, void* owner, bool watched, bool reads, bool writes) {
     epoll_event event{};
     event.events = (reads ? EPOLLIN : 0u) | (writes ? EPOLLOUT : 0u);
@@ -48,9 +49,9 @@ class Poller {
       throw std::system_error(errno, std::generic_category(), "epoll_ctl");
   }
 
-  const std::vector<Ready>& wait(int most_ms) {
+  const std::vector<Ready>& wait(int timeout_ms) {
     epoll_event events[256];
-    int count = epoll_wait(epoll_, events, 256, most_ms);
+    int count = epoll_wait(epoll_, events, 256, timeout_ms);
     ready_.clear();
     for (int i = 0; i < count; i++) {
       uint32_t found = events[i].events;
@@ -78,10 +79,10 @@ class Poller {
       watched_[fd] = {owner, events};
   }
 
-  const std::vector<Ready>& wait(int most_ms) {
+  const std::vector<Ready>& wait(int timeout_ms) {
     polled_.clear();
     for (const auto& [fd, watched] : watched_) polled_.push_back({fd, watched.events, 0});
-    int count = poll(polled_.data(), static_cast<nfds_t>(polled_.size()), most_ms);
+    int count = poll(polled_.data(), static_cast<nfds_t>(polled_.size()), timeout_ms);
     ready_.clear();
     for (const pollfd& each : polled_) {
       if (count <= 0 || each.revents == 0) continue;

@@ -1,7 +1,7 @@
-// The connections of all links, in a thread of their own that copies their bytes.
+// The data path of the fault proxy: one thread that forwards the bytes of all connections.
 //
-// Nothing here is locked: the thread alone touches connections, and others ask it to do something
-// between two rounds. So commands can't starve behind traffic, and the usual byte costs no lock.
+// Only that thread touches the connections. Other threads queue tasks, which it runs as part of its
+// poll loop. So forwarding takes no lock, and heavy traffic cannot starve a command.
 #pragma once
 
 #include <fcntl.h>
@@ -28,13 +28,13 @@ namespace harness {
 class Traffic {
  public:
   explicit Traffic(uint64_t seed) {
-    around_.rng.seed(seed);
+    context_.rng.seed(seed);
     if (pipe(wake_) != 0) throw std::system_error(errno, std::generic_category(), "pipe");
     for (int fd : wake_) {
       fcntl(fd, F_SETFL, O_NONBLOCK);
       fcntl(fd, F_SETFD, FD_CLOEXEC);
     }
-    around_.poller.watch(wake_[0], nullptr, false, true, false);
+    context_.poller.watch(wake_[0], nullptr, false, true, false);
     thread_ = std::thread([this] { run(); });
   }
   Traffic(const Traffic&) = delete;
@@ -43,51 +43,53 @@ class Traffic {
     for (int fd : wake_) close(fd);
   }
 
-  // End the thread, and close all connections.
+  // Stops the thread, and closes all connections.
   void end() {
     if (!thread_.joinable()) return;
-    ask([this] { ends_ = true; });
+    run_on_thread([this] { stopping_ = true; });
     thread_.join();
     connections_.clear();
   }
 
-  // Create a flow; return its number.
+  // Creates a flow, and returns its id.
   size_t flow() {
-    return ask([this] {
+    return run_on_thread([this] {
       flows_.push_back(std::make_unique<Flow>());
       return flows_.size() - 1;
     });
   }
 
-  // Take the socket of a client over; return the number of its connection. `node`: where it leads,
-  // if the client is another program: it is recorded, and told of servers as `rename` says.
-  uint64_t accept(int fd, size_t there, size_t back, const std::string& node) {
-    return ask([&] {
-      std::unique_ptr<Conversation> conversation;
-      std::unique_ptr<Naming> naming;
+  // Takes ownership of a client's socket, and returns the id of the new connection.
+  //
+  // `node` names the destination if the client is an external application, and is empty otherwise.
+  // Only such connections are recorded and have their addresses rewritten.
+  uint64_t accept(int fd, size_t upstream, size_t downstream, const std::string& node) {
+    return run_on_thread([&] {
+      std::unique_ptr<ConnectionRecorder> recorder;
+      std::unique_ptr<AddressRewriter> rewriter;
       if (recorder_ && !node.empty())
-        conversation = std::make_unique<Conversation>(*recorder_, node);
-      if (rename_ && !node.empty()) naming = std::make_unique<Naming>(rename_, node);
+        recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
+      if (rename_ && !node.empty()) rewriter = std::make_unique<AddressRewriter>(rename_, node);
       uint64_t number = ++accepted_;
       connections_.emplace(number, std::make_unique<Connection>(
-                                       number, fd, *flows_.at(there), *flows_.at(back), around_,
-                                       std::move(conversation), std::move(naming)));
+                                       number, fd, *flows_.at(upstream), *flows_.at(downstream),
+                                       context_, std::move(recorder), std::move(rewriter)));
       if (recorder_ && recorder_->has_ended() && !node.empty()) connections_.at(number)->reset();
       return number;
     });
   }
 
-  // Whether the client of a connection has not given up.
+  // Returns whether the client of a connection is still connected.
   bool waits(uint64_t number) {
-    return ask([&] {
+    return run_on_thread([&] {
       Connection* found = connection(number);
       return found != nullptr && found->waits();
     });
   }
 
-  // Give a connection the socket that leads to the server.
+  // Passes ownership of the server's socket to a connection.
   void connect(uint64_t number, int fd) {
-    ask([&] {
+    run_on_thread([&] {
       if (Connection* found = connection(number))
         found->connect(fd);
       else
@@ -95,19 +97,18 @@ class Traffic {
     });
   }
 
-  // Reset a connection.
   void reset(uint64_t number) {
-    ask([&] {
+    run_on_thread([&] {
       if (Connection* found = connection(number)) found->reset();
     });
   }
 
-  // Reset all connections whose clients send by a flow; return their number.
-  int64_t reset_all(size_t there) {
-    return ask([&] {
+  // Resets all connections whose clients send on the given flow. Returns how many there were.
+  int64_t reset_all(size_t upstream) {
+    return run_on_thread([&] {
       int64_t count = 0;
       for (auto& [number, each] : connections_)
-        if (&each->there() == flows_.at(there).get()) {
+        if (&each->upstream() == flows_.at(upstream).get()) {
           each->reset();
           count++;
         }
@@ -115,17 +116,18 @@ class Traffic {
     });
   }
 
-  // Cut the present connections whose clients send by a flow, and no later ones; or heal that.
-  void silence(size_t there, bool silent) {
-    ask([&] {
+  // Blocks or unblocks the existing connections whose clients send on the given flow. New
+  // connections are not affected.
+  void silence(size_t upstream, bool silent) {
+    run_on_thread([&] {
       for (auto& [number, each] : connections_)
-        if (&each->there() == flows_.at(there).get()) each->silence(silent);
+        if (&each->upstream() == flows_.at(upstream).get()) each->silence(silent);
     });
   }
 
-  // Cut exactly these flows.
+  // Blocks exactly the given flows, and heals all others.
   void cut(const std::vector<size_t>& cut) {
-    ask([&] {
+    run_on_thread([&] {
       for (auto& flow : flows_) flow->cut = false;
       for (size_t each : cut) flows_.at(each)->cut = true;
       for (auto& [number, each] : connections_) each->pump();
@@ -133,7 +135,7 @@ class Traffic {
   }
 
   void shape(size_t flow, double delay_s, double jitter_s, double bytes_per_s) {
-    ask([&] {
+    run_on_thread([&] {
       Flow& shaped = *flows_.at(flow);
       shaped.delay_s = delay_s;
       shaped.jitter_s = jitter_s;
@@ -142,46 +144,46 @@ class Traffic {
     });
   }
 
-  // Drop the held bytes of a flow, and all later ones of its connections.
+  // Drops the held bytes of a flow, and all later bytes of its existing connections.
   void drop(size_t flow) {
-    ask([&] {
+    run_on_thread([&] {
       for (auto& [number, each] : connections_) each->drop(*flows_.at(flow));
     });
   }
 
-  // Return the bytes of a flow: passed, held in total, delayed, held now, dropped.
+  // Returns the byte counters of a flow: passed, held in total, delayed, held now, dropped.
   std::tuple<int64_t, int64_t, int64_t, int64_t, int64_t> stats(size_t flow) {
-    return ask([&] {
-      const Flow& its = *flows_.at(flow);
+    return run_on_thread([&] {
+      const Flow& counters = *flows_.at(flow);
       int64_t held = 0;
-      for (const Pipe* pipe : its.pipes) held += static_cast<int64_t>(pipe->held());
-      return std::tuple(its.passed, its.held_total, its.delayed, held, its.dropped);
+      for (const Pipe* pipe : counters.pipes) held += static_cast<int64_t>(pipe->held());
+      return std::tuple(counters.passed, counters.held_total, counters.delayed, held,
+                        counters.dropped);
     });
   }
 
-  // Have a function put other addresses into replies that name servers. Call it once, at first.
-  void rename(const Rename& rename) {
-    ask([&] { rename_ = rename; });
+  // Sets the callback that rewrites server addresses in replies. Call it once, before any `accept`.
+  void rename(const RewriteAddresses& rename) {
+    run_on_thread([&] { rename_ = rename; });
   }
 
-  // Record the connections that are accepted from now on, if they name a node, in an open file.
-  // Stop after so many bytes or commands.
-  void record(int fd, uint64_t most_bytes, uint64_t most_commands) {
-    ask([&] { recorder_ = std::make_unique<Recorder>(fd, most_bytes, most_commands); });
+  // Starts recording new application connections to the open file `fd`, up to the given limits.
+  void record(int fd, uint64_t max_bytes, uint64_t max_commands) {
+    run_on_thread([&] { recorder_ = std::make_unique<Recorder>(fd, max_bytes, max_commands); });
   }
 
-  // Return how many connections and commands were recorded, and how many of these may write.
+  // Returns the numbers of recorded connections, commands, and commands that may write.
   std::tuple<uint64_t, uint64_t, uint64_t> heard() {
-    return ask([&] {
-      Heard heard = recorder_ ? recorder_->heard : Heard{};
-      return std::tuple(heard.connections, heard.commands, heard.writes);
+    return run_on_thread([&] {
+      Totals totals = recorder_ ? recorder_->totals : Totals{};
+      return std::tuple(totals.connections, totals.commands, totals.writes);
     });
   }
 
-  // Complete the file; return the number of an error, 0 for none. Recorded connections are reset,
-  // and later ones at once: what they did to the data from now on, nobody would know.
+  // Closes the recording, and returns an errno or 0. Recorded connections are reset, and so are
+  // later ones, because their writes would be missing from the recording.
   int end_recording() {
-    return ask([&] {
+    return run_on_thread([&] {
       for (auto& [number, each] : connections_)
         if (each->is_recorded()) each->reset();
       return recorder_ ? recorder_->end() : 0;
@@ -189,74 +191,75 @@ class Traffic {
   }
 
  private:
-  Surroundings around_;
+  ProxyContext context_;
   std::unique_ptr<Recorder> recorder_;
-  Rename rename_;
+  RewriteAddresses rename_;
   std::vector<std::unique_ptr<Flow>> flows_;
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
   uint64_t accepted_ = 0;
-  bool ends_ = false;
+  bool stopping_ = false;
   int wake_[2] = {-1, -1};
-  std::mutex lock_;  // of `asked_`
-  std::vector<std::function<void()>> asked_;
+  std::mutex lock_;  // guards `tasks_`
+  std::vector<std::function<void()>> tasks_;
   std::thread thread_;
 
   Connection* connection(uint64_t number) {
     auto found = connections_.find(number);
-    return found == connections_.end() || found->second->is_over() ? nullptr : found->second.get();
+    return found == connections_.end() || found->second->is_finished() ? nullptr
+                                                                       : found->second.get();
   }
 
-  // Have the thread do something, and return what that returns.
-  template <typename Do, typename Result = std::invoke_result_t<Do>>
-  Result ask(Do what) {
-    if (!thread_.joinable()) return what();
-    std::packaged_task<Result()> task(what);
+  // Runs `function` on the proxy thread, and returns its result.
+  template <typename Function, typename Result = std::invoke_result_t<Function>>
+  Result run_on_thread(Function function) {
+    if (!thread_.joinable()) return function();
+    std::packaged_task<Result()> task(function);
     auto done = task.get_future();
     {
       std::lock_guard<std::mutex> locked(lock_);
-      asked_.emplace_back([&task] { task(); });
+      tasks_.emplace_back([&task] { task(); });
     }
     while (write(wake_[1], "", 1) < 0 && errno == EINTR) continue;
     return done.get();
   }
 
   void run() {
-    while (!ends_) {
-      for (const Ready& ready : around_.poller.wait(patience_ms())) {
+    while (!stopping_) {
+      for (const Ready& ready : context_.poller.wait(poll_timeout_ms())) {
         if (ready.owner == nullptr) {
-          answer();
+          run_tasks();
           continue;
         }
         End& end = *static_cast<End*>(ready.owner);
         end.connection.ready(end, ready.reads, ready.writes);
       }
-      deliver_what_is_due();
-      for (Connection* each : around_.over) connections_.erase(each->number);
-      around_.over.clear();
+      fire_timers();
+      for (Connection* each : context_.finished) connections_.erase(each->number);
+      context_.finished.clear();
     }
   }
 
-  void answer() {
+  void run_tasks() {
     char woken[64];
     while (read(wake_[0], woken, sizeof woken) > 0) continue;
-    std::vector<std::function<void()>> asked;
+    std::vector<std::function<void()>> tasks;
     {
       std::lock_guard<std::mutex> locked(lock_);
-      asked.swap(asked_);
+      tasks.swap(tasks_);
     }
-    for (auto& each : asked) each();
+    for (auto& each : tasks) each();
   }
 
-  // How long nothing is due; -1: until something happens.
-  int patience_ms() const {
-    if (around_.timers.empty()) return -1;
-    int64_t left = around_.timers.begin()->first - monotonic_ns();
+  // Returns the time until the next timer, or -1 if there is none.
+  int poll_timeout_ms() const {
+    if (context_.timers.empty()) return -1;
+    int64_t left = context_.timers.begin()->first - monotonic_ns();
     return left <= 0 ? 0 : static_cast<int>(std::min<int64_t>(left / 1'000'000 + 1, 60'000));
   }
 
-  void deliver_what_is_due() {
-    while (!around_.timers.empty() && around_.timers.begin()->first <= monotonic_ns())
-      around_.timers.begin()->second->source.connection.pump();
+  void fire_timers() {
+    while (!context_.timers.empty() && context_.timers.begin()->first <= monotonic_ns())
+      context_.timers.begin()->second->source.connection.pump();
   }
 };
 

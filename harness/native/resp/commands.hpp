@@ -1,5 +1,5 @@
-// What is to be known of a request by its words: whether it may write, and which of them are
-// secret.
+// Inspects RESP requests: splits them into arguments, classifies them as read-only or not, and
+// redacts passwords.
 #pragma once
 
 #include <algorithm>
@@ -14,46 +14,46 @@
 
 namespace harness {
 
-inline std::string lower(std::string_view word) {
-  std::string made(word);
-  for (char& c : made)
+inline std::string lower(std::string_view arg) {
+  std::string result(arg);
+  for (char& c : result)
     if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 'a' - 'A');
-  return made;
+  return result;
 }
 
-// The words of an inline command, which may be quoted.
-inline std::vector<std::string> inline_words(std::string_view line) {
-  std::vector<std::string> words;
+// Splits an inline command into its arguments, which may be quoted.
+inline std::vector<std::string> inline_args(std::string_view line) {
+  std::vector<std::string> args;
   char quote = 0;
-  bool open = false;
+  bool in_arg = false;
   for (size_t i = 0; i < line.size(); i++) {
     char c = line[i];
     if (quote == 0 && std::isspace(static_cast<unsigned char>(c))) {
-      open = false;
+      in_arg = false;
       continue;
     }
-    if (!open) words.emplace_back();
-    open = true;
+    if (!in_arg) args.emplace_back();
+    in_arg = true;
     if (quote == 0 && (c == '"' || c == '\'')) {
       quote = c;
     } else if (quote != 0 && c == quote) {
       quote = 0;
     } else if (quote == '"' && c == '\\' && i + 3 < line.size() && line[i + 1] == 'x') {
-      words.back() +=
+      args.back() +=
           static_cast<char>(std::strtol(std::string(line.substr(i + 2, 2)).c_str(), nullptr, 16));
       i += 3;
     } else if (quote != 0 && c == '\\' && i + 1 < line.size()) {
-      words.back() += line[++i];
+      args.back() += line[++i];
     } else {
-      words.back() += c;
+      args.back() += c;
     }
   }
-  return words;
+  return args;
 }
 
-// The string that begins with its size at `at`, as in "$3\r\nGET\r\n"; moves `at` behind it. No
-// more than there is: none, if the size has no end.
-inline std::string_view take_string(std::string_view data, size_t& at) {
+// Returns the bulk string at offset `at`, such as "$3\r\nGET\r\n", and advances `at` past it.
+// Truncated input yields a truncated or empty string.
+inline std::string_view take_bulk_string(std::string_view data, size_t& at) {
   size_t size = 0;
   for (at++; at < data.size() && data[at] >= '0' && data[at] <= '9'; at++)
     size = std::min(10 * size + static_cast<size_t>(data[at] - '0'), data.size());
@@ -63,35 +63,35 @@ inline std::string_view take_string(std::string_view data, size_t& at) {
   return found;
 }
 
-// Where the words of a request begin that is no inline command.
-inline size_t words_begin(std::string_view request) {
+// Returns the offset of the first argument of a multibulk request.
+inline size_t args_offset(std::string_view request) {
   size_t line_end = request.find('\n');
   return line_end == std::string_view::npos ? request.size() : line_end + 1;
 }
 
-// The words of a whole request.
-inline std::vector<std::string> words_of(std::string_view request) {
-  if (request.empty() || request[0] != '*') return inline_words(request);
-  std::vector<std::string> words;
-  for (size_t at = words_begin(request); at < request.size();)
-    words.emplace_back(take_string(request, at));
-  return words;
+// Returns the arguments of a complete request, starting with the command name.
+inline std::vector<std::string> args_of(std::string_view request) {
+  if (request.empty() || request[0] != '*') return inline_args(request);
+  std::vector<std::string> args;
+  for (size_t at = args_offset(request); at < request.size();)
+    args.emplace_back(take_bulk_string(request, at));
+  return args;
 }
 
-// The first word of a whole request in lower case, if it has words.
-inline std::optional<std::string> name_of(std::string_view request) {
+// Returns the command name of a complete request in lower case, or nullopt if the request is empty.
+inline std::optional<std::string> command_name(std::string_view request) {
   if (request.empty() || request[0] != '*') {
-    std::vector<std::string> words = inline_words(request);
-    return words.empty() ? std::nullopt : std::optional(lower(words[0]));
+    std::vector<std::string> args = inline_args(request);
+    return args.empty() ? std::nullopt : std::optional(lower(args[0]));
   }
-  size_t at = words_begin(request);
+  size_t at = args_offset(request);
   if (at == request.size()) return std::nullopt;
-  return lower(take_string(request, at));
+  return lower(take_bulk_string(request, at));
 }
 
-// Whether a command leaves the data as it is; `name` in lower case.
-inline bool only_asks(const std::string& name) {
-  static const std::unordered_set<std::string> KNOWN = {
+// Returns whether a command is known to leave the data unchanged. `name` must be in lower case.
+inline bool is_read_only(const std::string& name) {
+  static const std::unordered_set<std::string> COMMANDS = {
       "acl",           "asking",      "auth",        "bitcount",       "bitfield_ro",
       "bitpos",        "client",      "cluster",     "command",        "config",
       "dbsize",        "discard",     "dump",        "echo",           "eval_ro",
@@ -118,25 +118,25 @@ inline bool only_asks(const std::string& name) {
       "zlexcount",     "zmscore",     "zrandmember", "zrange",         "zrangebylex",
       "zrangebyscore", "zrank",       "zrevrange",   "zrevrangebylex", "zrevrangebyscore",
       "zrevrank",      "zscan",       "zscore",      "zunion"};
-  return KNOWN.count(name) > 0;
+  return COMMANDS.count(name) > 0;
 }
 
 inline bool may_have_secrets(const std::string& name) {
-  static const std::unordered_set<std::string> KNOWN = {"auth", "hello",   "config",
-                                                        "acl",  "migrate", "sentinel"};
-  return KNOWN.count(name) > 0;
+  static const std::unordered_set<std::string> COMMANDS = {"auth", "hello",   "config",
+                                                           "acl",  "migrate", "sentinel"};
+  return COMMANDS.count(name) > 0;
 }
 
-// How many words of a request may be shown: all, unless a password is among them.
-inline size_t shown_words(const std::vector<std::string>& words) {
-  std::vector<std::string> plain;
-  for (const std::string& word : words) plain.push_back(lower(word));
+// Returns how many leading arguments are safe to record: all, unless they may include a password.
+inline size_t count_safe_args(const std::vector<std::string>& args) {
+  std::vector<std::string> lowered;
+  for (const std::string& arg : args) lowered.push_back(lower(arg));
   auto has = [&](std::initializer_list<const char*> names) {
-    return std::find_first_of(plain.begin() + 1, plain.end(), names.begin(), names.end()) !=
-           plain.end();
+    return std::find_first_of(lowered.begin() + 1, lowered.end(), names.begin(), names.end()) !=
+           lowered.end();
   };
-  const std::string& name = plain[0];
-  const std::string second = plain.size() > 1 ? plain[1] : "";
+  const std::string& name = lowered[0];
+  const std::string second = lowered.size() > 1 ? lowered[1] : "";
   if (name == "auth") return 1;
   if (name == "hello" && has({"auth"})) return 2;
   if (name == "config" && second == "set" &&
@@ -147,38 +147,39 @@ inline size_t shown_words(const std::vector<std::string>& words) {
   if (name == "migrate" && has({"auth", "auth2"})) return 1;
   if (name == "sentinel" && has({"auth-pass", "auth-user", "sentinel-pass", "sentinel-user"}))
     return 2;
-  return words.size();
+  return args.size();
 }
 
-inline void append_word(std::string& to, std::string_view word) {
-  to.append("$").append(std::to_string(word.size())).append("\r\n");
-  to.append(word);
+inline void append_bulk_string(std::string& to, std::string_view arg) {
+  to.append("$").append(std::to_string(arg.size())).append("\r\n");
+  to.append(arg);
   to += "\r\n";
 }
 
 constexpr std::string_view REDACTED = "(redacted)";
 
-// A request whose words after the first `shown` are replaced.
-inline std::string redacted(const std::vector<std::string>& words, size_t shown) {
-  std::string made = "*";
-  made.append(std::to_string(words.size())).append("\r\n");
-  for (size_t i = 0; i < words.size(); i++) append_word(made, i < shown ? words[i] : REDACTED);
-  return made;
+// Encodes a request with all arguments after the first `shown` redacted.
+inline std::string redacted(const std::vector<std::string>& args, size_t shown) {
+  std::string result = "*";
+  result.append(std::to_string(args.size())).append("\r\n");
+  for (size_t i = 0; i < args.size(); i++)
+    append_bulk_string(result, i < shown ? args[i] : REDACTED);
+  return result;
 }
 
-// A reply of CONFIG GET whose passwords are replaced.
+// Redacts the passwords in a CONFIG GET reply.
 inline std::string without_passwords(std::string_view reply) {
-  std::string made(reply);
+  std::string result(reply);
   for (std::string_view name : {"\r\nrequirepass\r\n$", "\r\nmasterauth\r\n$",
                                 "\r\ntls-key-file-pass\r\n$", "\r\ntls-client-key-file-pass\r\n$"})
-    for (size_t at = 0; (at = made.find(name, at)) != std::string::npos;) {
+    for (size_t at = 0; (at = result.find(name, at)) != std::string::npos;) {
       at += name.size() - 1;
       size_t end = at;
       std::string hidden;
-      append_word(hidden, take_string(made, end).empty() ? "" : REDACTED);
-      made.replace(at, end - at, hidden);
+      append_bulk_string(hidden, take_bulk_string(result, end).empty() ? "" : REDACTED);
+      result.replace(at, end - at, hidden);
     }
-  return made;
+  return result;
 }
 
 }  // namespace harness

@@ -1,10 +1,13 @@
-// The sockets of a node's clients: reads all that are ready at once, answers GETs, and holds
-// replies until the log has committed what they show. targets/servers/front.py has the idea.
+// The native fast path for a node's client sockets. It reads all ready sockets in one batch, serves
+// GETs, and holds replies until the log has committed the writes that they reveal. See
+// targets/servers/front.py for the design.
 //
-// It knows nothing of a connection but whether it rests: then it has no request or reply under way
-// in Python, and what comes next may be answered here. All else is handed to Python, which decides
-// when the connection rests again. It runs within the event loop, with the lock of the interpreter:
-// so nothing changes the data between the check of the lease and an answer.
+// All that it knows about a connection is whether it is idle, meaning that Python has no request or
+// reply in flight for it. Requests of an idle connection may be served here. Everything else is
+// passed to Python, which decides when the connection is idle again.
+//
+// This code runs on the event loop with the GIL held, so the data cannot change between the lease
+// check and the reply.
 #pragma once
 
 #include <nanobind/nanobind.h>
@@ -26,11 +29,11 @@ void bind_front(nanobind::module_& m);
 
 namespace harness {
 
-class Front {
+class FastPath {
  public:
-  // `values`: by key, of which strings are bytes. `expiring`, `dirty`: have the keys with a time to
-  // live, and with changes that are not committed.
-  Front(nanobind::dict values, nanobind::dict expiring, nanobind::dict dirty)
+  // `values`: the data by key, with strings as bytes. `expiring`: the keys with a TTL. `dirty`: the
+  // keys with uncommitted changes.
+  FastPath(nanobind::dict values, nanobind::dict expiring, nanobind::dict dirty)
       : values_(std::move(values)), expiring_(std::move(expiring)), dirty_(std::move(dirty)) {}
 
   int fileno() const { return poller_.fileno(); }
@@ -55,23 +58,24 @@ class Front {
     watch(client);
   }
 
-  // `protocol`: 2 or 3 if the connection rests, else 0.
+  // Marks a connection as idle with RESP version `protocol` (2 or 3), or as busy with 0.
   void rest(int fd, int protocol) { clients_.at(fd).protocol = protocol; }
 
-  // Sends what the system takes, and keeps the rest; returns how many bytes are kept.
+  // Sends as much as the socket accepts, and buffers the rest. Returns the number of buffered
+  // bytes.
   size_t write(int fd, const nanobind::bytes& data) {
     return send(clients_.at(fd), {data.c_str(), data.size()});
   }
 
   size_t unsent(int fd) const { return clients_.at(fd).unsent_bytes(); }
 
-  // When a GET was last answered here, by the monotonic clock; 0: never.
+  // Returns the monotonic time at which a GET was last served here, or 0 if none was.
   int64_t last_get_ns(int fd) const { return clients_.at(fd).last_get_ns; }
 
-  // Sends the reply of a connection that rests when a position is released.
+  // Holds the reply for an idle connection until the log position `position` is released.
   void hold(int fd, nanobind::bytes reply, uint64_t position) {
     Client& client = clients_.at(fd);
-    if (position <= released_) return answer(client, {reply.c_str(), reply.size()});
+    if (position <= released_) return send_reply(client, {reply.c_str(), reply.size()});
     client.held = std::move(reply);
     client.position = position;
     holding_.push_back(&client);
@@ -82,12 +86,12 @@ class Front {
     std::erase_if(holding_, [&](Client* client) {
       if (client->position > position) return false;
       nanobind::bytes reply = nanobind::borrow<nanobind::bytes>(std::exchange(client->held, {}));
-      answer(*client, {reply.c_str(), reply.size()});
+      send_reply(*client, {reply.c_str(), reply.size()});
       return true;
     });
   }
 
-  // Takes back the reply that is held; returns it with its position, or None.
+  // Withdraws the held reply. Returns (reply, position), or None if no reply is held.
   nanobind::object recall(int fd) {
     Client& client = clients_.at(fd);
     if (!client.held.is_valid()) return nanobind::none();
@@ -103,42 +107,45 @@ class Front {
     return client.held.is_valid() ? text(client.held.ptr()).size() : 0;
   }
 
-  // Shows the owners to Python's collector of cycles: they refer to the front.
+  // Exposes the owners to Python's cycle collector, because they reference this object.
   int traverse(visitproc visit, void* arg) const {
     for (const auto& [fd, client] : clients_) Py_VISIT(client.owner.ptr());
     return 0;
   }
 
-  // Reads what has come, and sends what was kept. `may_answer`: is asked after the reading whether
-  // requests may be answered without a look at their connections.
+  // Reads from ready sockets and flushes buffered output. `may_answer` is called after the reads,
+  // and returns whether the fast path may serve requests now.
   //
-  // Returns (owner, news) in the order of arrival. News are: a command, of a connection that rests
-  // and does so still; a list of commands; bytes, which are empty at the end of the input; True if
-  // kept bytes were sent, and False if the connection is broken.
+  // Returns (owner, event) pairs in order of arrival. An event is one of:
+  // - a single command, from a connection that was idle and is still marked idle;
+  // - a list of commands;
+  // - raw bytes, which are empty at end of input;
+  // - True if buffered output was sent, or False if the connection is broken.
   nanobind::list poll(const nanobind::callable& may_answer) {
-    std::vector<std::pair<Client*, nanobind::object>> came;
+    std::vector<std::pair<Client*, nanobind::object>> received;
     for (const Ready& ready : poller_.wait(0)) {
       Client& client = *static_cast<Client*>(ready.owner);
       if (ready.writes && client.unsent_bytes() > 0)
-        came.emplace_back(&client, nanobind::bool_(flush(client)));
+        received.emplace_back(&client, nanobind::bool_(flush(client)));
       if (!ready.reads || !client.reads) continue;
       ssize_t size = recv(client.fd, buffer_.data(), buffer_.size(), 0);
       if (size >= 0)
-        came.emplace_back(&client, nanobind::bytes(buffer_.data(), static_cast<size_t>(size)));
+        received.emplace_back(&client, nanobind::bytes(buffer_.data(), static_cast<size_t>(size)));
       else if (errno != EAGAIN && errno != EINTR)
-        came.emplace_back(&client, nanobind::bool_(false));
+        received.emplace_back(&client, nanobind::bool_(false));
     }
-    nanobind::list news;
-    bool may = !came.empty() && nanobind::cast<bool>(may_answer());
-    for (auto& [client, what] : came) {
-      bool open = may && client->rests() && PyBytes_CheckExact(what.ptr());
-      if (!open || !take(*client, text(what.ptr()), news)) tell(news, *client, what);
+    nanobind::list events;
+    bool may_serve = !received.empty() && nanobind::cast<bool>(may_answer());
+    for (auto& [client, event] : received) {
+      bool eligible = may_serve && client->is_idle() && PyBytes_CheckExact(event.ptr());
+      if (!eligible || !serve_gets(*client, text(event.ptr()), events))
+        forward(events, *client, event);
     }
-    return news;
+    return events;
   }
 
-  // Returns what was done here since the last call: GETs, those of absent keys, their nanoseconds,
-  // and the bytes of requests and of replies.
+  // Returns and resets the statistics: (GETs served, misses, nanoseconds spent, request bytes,
+  // reply bytes).
   nanobind::tuple counts() {
     Counts so_far = std::exchange(counts_, {});
     return nanobind::make_tuple(so_far.gets, so_far.misses, so_far.ns, so_far.in, so_far.out);
@@ -146,19 +153,19 @@ class Front {
 
  private:
   static constexpr size_t READ_BYTES = 256 << 10;
-  static constexpr size_t SMALL_BYTES = 16 << 10;  // of requests, and of replies, at once
+  static constexpr size_t MAX_BATCH_BYTES = 16 << 10;  // for requests, and for replies
 
   struct Client {
     int fd = -1, protocol = 0;
     bool reads = true, watched = false;
     nanobind::object owner, held;
-    uint64_t position = 0;  // of the reply that is held
+    uint64_t position = 0;  // the log position that the held reply waits for
     int64_t last_get_ns = 0;
-    std::string kept;
-    size_t sent = 0;  // of the kept bytes
+    std::string backlog;
+    size_t sent = 0;  // bytes of `backlog` already sent
 
-    size_t unsent_bytes() const { return kept.size() - sent; }
-    bool rests() const { return protocol != 0 && !held.is_valid() && kept.empty(); }
+    size_t unsent_bytes() const { return backlog.size() - sent; }
+    bool is_idle() const { return protocol != 0 && !held.is_valid() && backlog.empty(); }
   };
 
   struct Counts {
@@ -179,39 +186,40 @@ class Front {
     return std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count();
   }
 
-  static void tell(nanobind::list& news, Client& client, nanobind::handle what) {
+  static void forward(nanobind::list& events, Client& client, nanobind::handle event) {
     client.protocol = 0;
-    news.append(nanobind::make_tuple(client.owner, what));
+    events.append(nanobind::make_tuple(client.owner, event));
   }
 
-  // Answers the GETs at the head of some requests, and hands the others over. Returns false, and
-  // does nothing, if they are many bytes, or no whole commands.
-  bool take(Client& client, std::string_view data, nanobind::list& news) {
-    if (data.empty() || data.size() > SMALL_BYTES) return false;
-    nanobind::tuple parsed = Requests(data).commands();
+  // Serves the leading GETs in `data` and forwards the remaining commands to Python. Returns false,
+  // without doing anything, if `data` is too large or is not a sequence of complete commands.
+  bool serve_gets(Client& client, std::string_view data, nanobind::list& events) {
+    if (data.empty() || data.size() > MAX_BATCH_BYTES) return false;
+    nanobind::tuple parsed = RequestParser(data).commands();
     if (nanobind::cast<size_t>(parsed[1]) != data.size()) return false;
     nanobind::list commands = nanobind::borrow<nanobind::list>(parsed[0]);
     size_t done = 0, count = commands.size();
     int64_t began = now_ns();
     replies_.clear();
-    while (done < count && replies_.size() < SMALL_BYTES && get(commands[done], client.protocol))
+    while (done < count && replies_.size() < MAX_BATCH_BYTES &&
+           get(commands[done], client.protocol))
       done++;
     counts_.in += data.size();
     if (done > 0) {
       client.last_get_ns = now_ns();
       counts_.ns += client.last_get_ns - began;
       counts_.gets += done;
-      answer(client, replies_);
+      send_reply(client, replies_);
     }
     if (count == 1 && done == 0)
-      news.append(nanobind::make_tuple(client.owner, commands[0]));
+      events.append(nanobind::make_tuple(client.owner, commands[0]));
     else if (done < count)
-      tell(news, client, nanobind::handle(commands)[nanobind::slice(done, count)]);
+      forward(events, client, nanobind::handle(commands)[nanobind::slice(done, count)]);
     return true;
   }
 
-  // Adds the reply to a GET of an absent key, or of a small string without a time to live, if no
-  // change of it waits for the log; returns whether the command is such.
+  // Appends the reply to a GET and returns true, if the key has no uncommitted change and is either
+  // absent or a small string without a TTL. Returns false for any other command.
   bool get(nanobind::handle command, int protocol) {
     if (PyTuple_GET_SIZE(command.ptr()) != 2) return false;
     std::string_view name = text(PyTuple_GET_ITEM(command.ptr(), 0));
@@ -223,7 +231,7 @@ class Front {
       counts_.misses++;
       return true;
     }
-    if (!PyBytes_CheckExact(value) || text(value).size() > SMALL_BYTES ||
+    if (!PyBytes_CheckExact(value) || text(value).size() > MAX_BATCH_BYTES ||
         PyDict_Contains(expiring_.ptr(), key) != 0)
       return false;
     replies_.append("$").append(std::to_string(text(value).size())).append("\r\n");
@@ -235,18 +243,18 @@ class Front {
     return {PyBytes_AS_STRING(bytes), static_cast<size_t>(PyBytes_GET_SIZE(bytes))};
   }
 
-  void answer(Client& client, std::string_view reply) {
+  void send_reply(Client& client, std::string_view reply) {
     counts_.out += reply.size();
     send(client, reply);
   }
 
-  // After an error the bytes are kept, too: the next `poll` meets it again, and tells it.
+  // On an error the data is buffered too. The next `poll` hits the same error and reports it.
   size_t send(Client& client, std::string_view data) {
-    if (!client.kept.empty()) {
-      client.kept += data;
+    if (!client.backlog.empty()) {
+      client.backlog += data;
     } else if (ssize_t sent = ::send(client.fd, data.data(), data.size(), MSG_NOSIGNAL);
                sent != static_cast<ssize_t>(data.size())) {
-      client.kept = data.substr(sent < 0 ? 0 : static_cast<size_t>(sent));
+      client.backlog = data.substr(sent < 0 ? 0 : static_cast<size_t>(sent));
       watch(client);
     }
     return client.unsent_bytes();
@@ -254,18 +262,18 @@ class Front {
 
   bool flush(Client& client) {
     ssize_t sent =
-        ::send(client.fd, client.kept.data() + client.sent, client.unsent_bytes(), MSG_NOSIGNAL);
+        ::send(client.fd, client.backlog.data() + client.sent, client.unsent_bytes(), MSG_NOSIGNAL);
     if (sent < 0) return errno == EAGAIN || errno == EINTR;
     client.sent += static_cast<size_t>(sent);
-    if (2 * client.sent >= client.kept.size()) {
-      std::string(client.kept, std::exchange(client.sent, 0)).swap(client.kept);
+    if (2 * client.sent >= client.backlog.size()) {
+      std::string(client.backlog, std::exchange(client.sent, 0)).swap(client.backlog);
       watch(client);
     }
     return true;
   }
 
   void watch(Client& client) {
-    bool writes = !client.kept.empty();
+    bool writes = !client.backlog.empty();
     poller_.watch(client.fd, &client, client.watched, client.reads, writes);
     client.watched = client.reads || writes;
   }

@@ -1,8 +1,8 @@
-// A closed loop of clients that GET and SET, and the latency of each request.
+// A closed-loop load generator that sends GETs and SETs and measures the latency of each request.
 //
-// Each client has one request in flight. With a rate, requests are due at fixed times and latency
-// is measured from then: a server that stalls is charged for the requests that it kept from being
-// sent (no "coordinated omission", as Tene calls it).
+// Each client has one request in flight. With a target rate, requests are scheduled at fixed times
+// and latency is measured from the scheduled time. A stalled server is then also charged for the
+// requests that it delayed, which avoids what Tene calls coordinated omission.
 #pragma once
 
 #include <arpa/inet.h>
@@ -37,13 +37,16 @@ struct Load {
   int read_percent = 100;
   int value_bytes = 100;
   int64_t keys = 1;
-  double rate = 0;  // requests a second over all clients; 0: as fast as they are answered
+  double rate = 0;  // requests per second over all clients; 0 for unthrottled
   uint64_t seed = 1;
 };
 
-constexpr int64_t SLICE_NS = 50'000'000, PATIENCE_NS = 30'000'000'000, CHECK_NS = 100'000'000;
+constexpr int64_t SLICE_NS = 50'000'000, DRAIN_TIMEOUT_NS = 30'000'000'000,
+                  SIGNAL_CHECK_NS = 100'000'000;
 
-struct Slice {  // requests answered within 50 ms (in the last: or later), and the longest latency
+// The replies within one 50 ms interval, and their maximum latency. The last slice also includes
+// all later replies.
+struct Slice {
   int64_t count = 0, longest_ns = 0;
 };
 
@@ -77,7 +80,7 @@ class LoadRun {
   }
 
   Measured run() {
-    for (int i = 0; i < load_.clients; i++) clients_.emplace_back().socket.fd = open_one();
+    for (int i = 0; i < load_.clients; i++) clients_.emplace_back().socket.fd = connect_client();
     began_ = now();
     const int64_t ends = began_ + static_cast<int64_t>(load_.seconds * 1e9);
     measured_.slices.resize(
@@ -87,9 +90,9 @@ class LoadRun {
       clients_[i].due = began_ + interval_ns_ * static_cast<int64_t>(i) / load_.clients;
     polled_.resize(clients_.size());
     for (int64_t checked = began_; step(ends);) {
-      if (now() > ends + PATIENCE_NS)
+      if (now() > ends + DRAIN_TIMEOUT_NS)
         throw std::runtime_error("requests were not answered for 30 s");
-      if (now() - checked < CHECK_NS) continue;
+      if (now() - checked < SIGNAL_CHECK_NS) continue;
       checked = now();
       check_signals_();
     }
@@ -100,8 +103,8 @@ class LoadRun {
  private:
   struct Client {
     Socket socket;
-    int64_t due = 0;  // of the request in flight, or the next one
-    bool open = false, reads = false;
+    int64_t due = 0;  // the scheduled time of the request in flight, or of the next request
+    bool in_flight = false, reads = false;
     std::string out;  // the unsent part of the request
     std::string in;   // the received part of the reply
   };
@@ -112,14 +115,14 @@ class LoadRun {
         .count();
   }
 
-  uint64_t draw() {  // xorshift64*
+  uint64_t next_random() {  // xorshift64*
     random_ ^= random_ >> 12;
     random_ ^= random_ << 25;
     random_ ^= random_ >> 27;
     return random_ * 0x2545F4914F6CDD1Dull;
   }
 
-  int open_one() const {
+  int connect_client() const {
     addrinfo hints{}, *found = nullptr;
     hints.ai_socktype = SOCK_STREAM;
     if (getaddrinfo(load_.host.c_str(), std::to_string(load_.port).c_str(), &hints, &found) != 0)
@@ -138,22 +141,23 @@ class LoadRun {
     return fd;
   }
 
-  // Whether requests remain: those due before the end are still sent and answered.
+  // Runs one iteration of the I/O loop. Returns whether requests remain: those scheduled before
+  // `ends` are still sent and awaited.
   bool step(int64_t ends) {
-    int64_t next = now() + CHECK_NS;
+    int64_t next = now() + SIGNAL_CHECK_NS;
     bool more = false;
     for (size_t i = 0; i < clients_.size(); i++) {
       Client& client = clients_[i];
       const bool wanted = (load_.rate > 0 ? client.due : now()) < ends;
-      if (!client.open && wanted && client.due <= now()) send(client);
-      if (!client.open && wanted) next = std::min(next, client.due);
-      more = more || client.open || wanted;
+      if (!client.in_flight && wanted && client.due <= now()) send(client);
+      if (!client.in_flight && wanted) next = std::min(next, client.due);
+      more = more || client.in_flight || wanted;
       polled_[i] = {client.socket.fd,
                     static_cast<short>(POLLIN | (client.out.empty() ? 0 : POLLOUT)), 0};
     }
     if (wait(next) <= 0) return more;
     for (size_t i = 0; i < clients_.size(); i++) {
-      if (polled_[i].revents & POLLOUT) push(clients_[i]);
+      if (polled_[i].revents & POLLOUT) flush(clients_[i]);
       if (polled_[i].revents & (POLLIN | POLLERR | POLLHUP)) receive(clients_[i]);
     }
     return more;
@@ -162,8 +166,8 @@ class LoadRun {
   int wait(int64_t until) {
     const int64_t left = std::max<int64_t>(0, until - now());
 #ifdef __linux__
-    timespec most{left / 1'000'000'000, left % 1'000'000'000};
-    return ppoll(polled_.data(), polled_.size(), &most, nullptr);
+    timespec timeout{left / 1'000'000'000, left % 1'000'000'000};
+    return ppoll(polled_.data(), polled_.size(), &timeout, nullptr);
 #else
     return poll(polled_.data(), static_cast<nfds_t>(polled_.size()),
                 static_cast<int>(left / 1'000'000));
@@ -171,24 +175,24 @@ class LoadRun {
   }
 
   void send(Client& client) {
-    client.reads = static_cast<int>(draw() % 100) < load_.read_percent;
+    client.reads = static_cast<int>(next_random() % 100) < load_.read_percent;
     char key[32];
     const int length =
         std::snprintf(key, sizeof key, "key:%012lld",
-                      static_cast<long long>(draw() % static_cast<uint64_t>(load_.keys)));
-    const std::string named =
+                      static_cast<long long>(next_random() % static_cast<uint64_t>(load_.keys)));
+    const std::string encoded_key =
         "$" + std::to_string(length) + "\r\n" + std::string(key, length) + "\r\n";
     if (client.reads)
-      client.out = "*2\r\n$3\r\nGET\r\n" + named;
+      client.out = "*2\r\n$3\r\nGET\r\n" + encoded_key;
     else
-      client.out = "*3\r\n$3\r\nSET\r\n" + named + "$" + std::to_string(value_.size()) + "\r\n" +
-                   value_ + "\r\n";
+      client.out = "*3\r\n$3\r\nSET\r\n" + encoded_key + "$" + std::to_string(value_.size()) +
+                   "\r\n" + value_ + "\r\n";
     if (load_.rate <= 0) client.due = now();
-    client.open = true;
-    push(client);
+    client.in_flight = true;
+    flush(client);
   }
 
-  void push(Client& client) {
+  void flush(Client& client) {
     while (!client.out.empty()) {
       const ssize_t sent =
           ::send(client.socket.fd, client.out.data(), client.out.size(), MSG_NOSIGNAL);
@@ -206,10 +210,10 @@ class LoadRun {
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
     if (got <= 0) throw std::runtime_error("the server closed a connection");
     client.in.append(buffer, static_cast<size_t>(got));
-    if (whole(client.in)) answered(client);
+    if (is_complete(client.in)) record_reply(client);
   }
 
-  static bool whole(const std::string& reply) {
+  static bool is_complete(const std::string& reply) {
     const size_t line = reply.find("\r\n");
     if (line == std::string::npos) return false;
     if (reply[0] != '$') return true;
@@ -217,21 +221,21 @@ class LoadRun {
     return length < 0 || reply.size() >= line + 4 + static_cast<size_t>(length);
   }
 
-  void answered(Client& client) {
-    const int64_t at = now(), took = at - client.due;
+  void record_reply(Client& client) {
+    const int64_t at = now(), latency = at - client.due;
     if (client.in[0] == '-') {
       if (measured_.errors++ == 0)
         measured_.first_error = client.in.substr(1, client.in.find("\r\n") - 1);
     } else {
       auto& kind = client.reads ? measured_.reads : measured_.writes;
-      kind.push_back(static_cast<uint32_t>(std::min<int64_t>(took / 100, UINT32_MAX)));
+      kind.push_back(static_cast<uint32_t>(std::min<int64_t>(latency / 100, UINT32_MAX)));
       const auto slice = static_cast<size_t>((at - began_) / SLICE_NS);
       auto& found = measured_.slices[std::min(slice, measured_.slices.size() - 1)];
       found.count++;
-      found.longest_ns = std::max(found.longest_ns, took);
+      found.longest_ns = std::max(found.longest_ns, latency);
     }
     client.in.clear();
-    client.open = false;
+    client.in_flight = false;
     if (load_.rate > 0) client.due += interval_ns_;
   }
 
@@ -245,12 +249,13 @@ class LoadRun {
   int64_t began_ = 0, interval_ns_ = 0;
 };
 
-// A quantile of latencies in ms; 0 if there are none.
-inline double quantile_ms(std::vector<uint32_t>& took, double share) {
-  if (took.empty()) return 0;
-  const auto at = static_cast<size_t>(share * static_cast<double>(took.size() - 1) + 0.5);
-  std::nth_element(took.begin(), took.begin() + static_cast<std::ptrdiff_t>(at), took.end());
-  return took[at] / 1e4;
+// Returns a quantile of the latencies in ms, or 0 if there are none.
+inline double quantile_ms(std::vector<uint32_t>& latencies, double quantile) {
+  if (latencies.empty()) return 0;
+  const auto at = static_cast<size_t>(quantile * static_cast<double>(latencies.size() - 1) + 0.5);
+  std::nth_element(latencies.begin(), latencies.begin() + static_cast<std::ptrdiff_t>(at),
+                   latencies.end());
+  return latencies[at] / 1e4;
 }
 
 }  // namespace harness

@@ -1,5 +1,22 @@
-// Records what applications say to servers and what they hear of the replies, in a file of frames;
-// `harness/redis/application/recording/frames.py` describes it.
+// Records the traffic between applications and servers in a file of frames. The format is described
+// in `harness/redis/application/recording/frames.py`.
+//
+// The proxy passes in bytes as they flow. The recorder splits them into complete requests and
+// replies, and redacts passwords. It also records when a reply has been delivered to the
+// application, because a fault can delay or drop a reply that the server has already sent.
+//
+// Example: an application pipelines two commands, and the link is reset before the second reply is
+// delivered.
+//
+//   call                          frames written
+//   constructor                   OPENED <node>
+//   sent("SET x 1\r\nINC")        REQUEST SET x 1   (INC is buffered)
+//   sent("R x\r\n")               REQUEST INCR x
+//   replied("+OK\r\n:2\r\n")      REPLY +OK, REPLY :2
+//   delivered(5)                  HEARD 1           (the first reply was delivered in full)
+//   closed('s'), end()            CLOSED s
+//
+// The recording shows that the server executed INCR, but that the application never got the reply.
 #pragma once
 
 #include <netinet/in.h>
@@ -21,7 +38,7 @@
 
 namespace harness {
 
-// The nanoseconds that `time.monotonic_ns()` of Python returns.
+// Returns the same clock as Python's `time.monotonic_ns()`.
 inline int64_t monotonic_ns() {
 #ifdef __APPLE__
   return static_cast<int64_t>(clock_gettime_nsec_np(CLOCK_UPTIME_RAW));
@@ -34,20 +51,19 @@ inline int64_t monotonic_ns() {
 
 enum class Frame : uint8_t { OPENED = 1, REQUEST, REPLY, HEARD, CLOSED, LOST, PORT };
 
-// How much was said so far. `writes`: the commands that may write.
-struct Heard {
+// Running totals. `writes` counts the commands that may write.
+struct Totals {
   uint64_t connections = 0, commands = 0, writes = 0;
 };
 
-// The file. What can't be written is not recorded, and `end` says so.
+// Writes frames to the file. After an error it stops recording, and `end` returns the error.
 class Recorder {
  public:
-  Heard heard;
+  Totals totals;
 
-  // `fd`: the open file, which it closes. It records no more after so many bytes or commands: the
-  // error is EFBIG then.
-  explicit Recorder(int fd, uint64_t most_bytes = UINT64_MAX, uint64_t most_commands = UINT64_MAX)
-      : fd_(fd), bytes_left_(most_bytes), most_commands_(most_commands) {
+  // Takes ownership of the open file `fd`. Exceeding either limit stops the recording with EFBIG.
+  explicit Recorder(int fd, uint64_t max_bytes = UINT64_MAX, uint64_t max_commands = UINT64_MAX)
+      : fd_(fd), bytes_left_(max_bytes), max_commands_(max_commands) {
     buffer_.reserve(2 * BUFFER_BYTES);
   }
   Recorder(const Recorder&) = delete;
@@ -55,9 +71,9 @@ class Recorder {
 
   void write(Frame kind, uint32_t connection, int64_t time, std::string_view bytes) {
     char head[17];
-    bool too_much = heard.commands > most_commands_ || sizeof head + bytes.size() > bytes_left_;
+    bool over_limit = totals.commands > max_commands_ || sizeof head + bytes.size() > bytes_left_;
     if (fd_ < 0 || error_ != 0) return;
-    if (bytes.size() > UINT32_MAX || too_much) {
+    if (bytes.size() > UINT32_MAX || over_limit) {
       flush(buffer_);
       buffer_.clear();
       if (error_ == 0) error_ = EFBIG;
@@ -84,7 +100,7 @@ class Recorder {
 
   bool has_ended() const { return fd_ < 0; }
 
-  // Writes everything to the file, and records no more. Returns the number of an error; 0: none.
+  // Flushes and closes the file. Returns the errno of the first failure, or 0.
   int end() {
     if (fd_ < 0) return error_;
     flush(buffer_);
@@ -98,7 +114,7 @@ class Recorder {
   static constexpr size_t BUFFER_BYTES = 1 << 17;
   int fd_;
   int error_ = 0;
-  uint64_t bytes_left_, most_commands_;
+  uint64_t bytes_left_, max_commands_;
   std::string buffer_;
 
   void flush(std::string_view bytes) {
@@ -112,14 +128,14 @@ class Recorder {
   }
 };
 
-// One connection of an application.
-class Conversation {
+// Records one connection of an application.
+class ConnectionRecorder {
  public:
-  Conversation(Recorder& recorder, std::string_view node)
-      : recorder_(recorder), number_(static_cast<uint32_t>(++recorder.heard.connections)) {
+  ConnectionRecorder(Recorder& recorder, std::string_view node)
+      : recorder_(recorder), number_(static_cast<uint32_t>(++recorder.totals.connections)) {
     recorder_.write(Frame::OPENED, number_, monotonic_ns(), node);
   }
-  Conversation(const Conversation&) = delete;
+  ConnectionRecorder(const ConnectionRecorder&) = delete;
 
   // Records the local port of the socket that leads to the server. The server's MONITOR output
   // identifies the connection by it.
@@ -132,46 +148,47 @@ class Conversation {
     write(Frame::PORT, std::to_string(ntohs(local.sin_port)));
   }
 
-  // The application has sent these bytes.
-  void sent(std::string_view piece) {
+  // Takes bytes that the application sent.
+  void sent(std::string_view chunk) {
     now_ = monotonic_ns();
-    split(requests_, piece, [this](std::string_view request, size_t) { add_request(request); });
+    split(requests_, chunk, [this](std::string_view request, size_t) { add_request(request); });
   }
 
-  // The server has sent these bytes.
-  void replied(std::string_view piece) {
+  // Takes bytes that the server sent.
+  void replied(std::string_view chunk) {
     now_ = monotonic_ns();
-    split(replies_, piece, [this](std::string_view reply, size_t end) {
-      if (asked_config_)
+    split(replies_, chunk, [this](std::string_view reply, size_t end) {
+      if (sent_config_)
         write(Frame::REPLY, without_passwords(reply));
       else
         write(Frame::REPLY, reply);
-      ends_.push_back(replied_ + end);
+      reply_ends_.push_back(reply_bytes_ + end);
     });
-    replied_ += piece.size();
+    reply_bytes_ += chunk.size();
   }
 
-  // The socket of the application has taken so many more bytes of what the server has sent. If that
-  // had closed before, the socket takes them all the same, and nobody reads them.
-  void heard(size_t bytes) {
+  // Notes that the application's socket accepted `bytes` more bytes of replies. If the application
+  // has already closed it, the kernel may still accept them, but they are never read.
+  void delivered(size_t bytes) {
     if (closed_by_ == 'a') return;
-    heard_ += bytes;
-    uint32_t before = whole_;
-    for (; !ends_.empty() && ends_.front() <= heard_; ends_.pop_front()) whole_++;
-    if (whole_ == before || lost_) return;
+    delivered_bytes_ += bytes;
+    uint32_t before = delivered_replies_;
+    for (; !reply_ends_.empty() && reply_ends_.front() <= delivered_bytes_; reply_ends_.pop_front())
+      delivered_replies_++;
+    if (delivered_replies_ == before || abandoned_) return;
     char count[4];
-    std::memcpy(count, &whole_, 4);
+    std::memcpy(count, &delivered_replies_, 4);
     now_ = monotonic_ns();
     write(Frame::HEARD, {count, 4});
   }
 
-  // One side has closed: `a`, the application; `s`, the server, or the link was reset. The other
-  // one may go on.
+  // Notes which side closed first: 'a' for the application, or 's' for the server or a reset link.
+  // The other side may continue.
   void closed(char by) {
     if (closed_by_ == 0) closed_by_ = by;
   }
 
-  // Both sides have ended.
+  // Records that both sides have closed.
   void end() {
     now_ = monotonic_ns();
     write(Frame::CLOSED, closed_by_ == 'a' ? "a" : "s");
@@ -180,66 +197,68 @@ class Conversation {
  private:
   struct Side {
     Splitter splitter;
-    std::string part;  // the bytes of the open frame that came in earlier pieces
+    std::string part;  // the start of an incomplete message, from earlier chunks
   };
-  static constexpr size_t KEPT_BYTES = 1 << 16;
+  static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 16;
 
-  Recorder& recorder_;  // which lives longer
+  Recorder& recorder_;  // outlives this object
   uint32_t number_;
-  Side requests_{Splitter(Speaker::CLIENT), {}}, replies_{Splitter(Speaker::SERVER), {}};
-  std::deque<uint64_t> ends_;  // where whole replies end that the application has not heard yet
-  uint64_t replied_ = 0, heard_ = 0;
-  int64_t now_ = 0;  // when what is recorded now has come
-  uint32_t whole_ = 0;
+  Side requests_{Splitter(Sender::CLIENT), {}}, replies_{Splitter(Sender::SERVER), {}};
+  std::deque<uint64_t> reply_ends_;  // stream offsets at which undelivered replies end
+  uint64_t reply_bytes_ = 0, delivered_bytes_ = 0;
+  int64_t now_ = 0;  // the timestamp for the frames being written
+  uint32_t delivered_replies_ = 0;
   char closed_by_ = 0;
-  bool asked_config_ = false, lost_ = false;
+  bool sent_config_ = false, abandoned_ = false;
 
   void write(Frame kind, std::string_view bytes) { recorder_.write(kind, number_, now_, bytes); }
 
-  // Calls `whole` with each frame that ends in the piece, and where.
-  template <typename Whole>
-  void split(Side& side, std::string_view piece, Whole whole) {
-    for (size_t at = 0; !lost_;) {
+  // Calls `on_message(bytes, end offset in the chunk)` for each message that ends in `chunk`.
+  template <typename OnMessage>
+  void split(Side& side, std::string_view chunk, OnMessage on_message) {
+    for (size_t at = 0; !abandoned_;) {
       size_t from = at;
-      auto found = side.splitter.take(piece, at);
-      std::string_view bytes = piece.substr(from, at - from);
-      if (found == Splitter::Found::BROKEN) return lose("the traffic is not RESP, or is encrypted");
-      if (found == Splitter::Found::PART) {
+      auto found = side.splitter.take(chunk, at);
+      std::string_view bytes = chunk.substr(from, at - from);
+      if (found == Splitter::Result::BROKEN)
+        return abandon("the traffic is not RESP, or is encrypted");
+      if (found == Splitter::Result::PART) {
         side.part.append(bytes);
         return;
       }
       if (side.part.empty()) {
-        whole(bytes, at);
+        on_message(bytes, at);
         continue;
       }
       side.part.append(bytes);
-      whole(side.part, at);
+      on_message(side.part, at);
       side.part.clear();
-      if (side.part.capacity() > KEPT_BYTES) side.part.shrink_to_fit();
+      if (side.part.capacity() > MAX_IDLE_BUFFER_BYTES) side.part.shrink_to_fit();
     }
   }
 
   void add_request(std::string_view request) {
-    std::optional<std::string> name = name_of(request);
-    if (!name) return;  // an empty line, which servers do not answer
-    recorder_.heard.commands++;
-    if (!only_asks(*name)) recorder_.heard.writes++;
+    std::optional<std::string> name = command_name(request);
+    if (!name) return;  // an empty line, which gets no reply
+    recorder_.totals.commands++;
+    if (!is_read_only(*name)) recorder_.totals.writes++;
     if (may_have_secrets(*name)) {
-      std::vector<std::string> words = words_of(request);
-      size_t shown = shown_words(words);
-      if (shown < words.size()) return write(Frame::REQUEST, redacted(words, shown));
-      asked_config_ = asked_config_ || *name == "config";
+      std::vector<std::string> args = args_of(request);
+      size_t shown = count_safe_args(args);
+      if (shown < args.size()) return write(Frame::REQUEST, redacted(args, shown));
+      sent_config_ = sent_config_ || *name == "config";
     }
     write(Frame::REQUEST, request);
-    if (*name == "sync" || *name == "psync") lose("it follows the server as a replica");
+    if (*name == "sync" || *name == "psync") abandon("it follows the server as a replica");
   }
 
-  void lose(std::string_view why) {
-    lost_ = true;
+  // Stops recording this connection's requests and replies, and records why.
+  void abandon(std::string_view why) {
+    abandoned_ = true;
     write(Frame::LOST, why);
     requests_.part.clear();
     replies_.part.clear();
-    ends_.clear();
+    reply_ends_.clear();
   }
 };
 

@@ -1,6 +1,6 @@
-// Requests in RESP: splits what a client has sent into its commands. It knows whole commands, as
-// nearly all clients send them; for all else the parser in Python takes over, which keeps parts and
-// names errors.
+// The fast path for parsing RESP requests. It handles only complete, well-formed multibulk
+// commands, which is what nearly all clients send. The Python parser handles the rest, including
+// partial input and error messages.
 #pragma once
 #include <nanobind/nanobind.h>
 
@@ -8,11 +8,11 @@
 
 namespace harness {
 
-class Requests {
+class RequestParser {
  public:
-  explicit Requests(std::string_view data) : data_(data) {}
+  explicit RequestParser(std::string_view data) : data_(data) {}
 
-  // Returns the whole commands at the head of the data, as tuples of bytes, and where they end.
+  // Returns (the complete commands at the start of the data as tuples of bytes, their end offset).
   nanobind::tuple commands() {
     nanobind::list found;
     size_t end = 0;
@@ -26,22 +26,22 @@ class Requests {
   }
 
  private:
-  static constexpr size_t WORD_BYTES = 6;  // that an empty word takes
-  static constexpr size_t DIGITS_MAX = 9;
+  static constexpr size_t MIN_ARG_BYTES = 6;  // the encoding of an empty argument
+  static constexpr size_t MAX_DIGITS = 9;
   std::string_view data_;
   size_t at_ = 0;
 
   nanobind::object next() {
-    size_t words = 0;
-    if (!header('*', words) || words == 0 || words > (data_.size() - at_) / WORD_BYTES) return {};
-    auto command = nanobind::steal(PyTuple_New(static_cast<Py_ssize_t>(words)));
+    size_t argc = 0;
+    if (!header('*', argc) || argc == 0 || argc > (data_.size() - at_) / MIN_ARG_BYTES) return {};
+    auto command = nanobind::steal(PyTuple_New(static_cast<Py_ssize_t>(argc)));
     if (!command.is_valid()) throw nanobind::python_error();
-    for (size_t i = 0; i < words; i++) {
+    for (size_t i = 0; i < argc; i++) {
       size_t size = 0;
       if (!header('$', size) || data_.size() - at_ < size + 2) return {};
-      const char* word = data_.data() + at_;
-      if (word[size] != '\r' || word[size + 1] != '\n') return {};
-      PyObject* bytes = PyBytes_FromStringAndSize(word, static_cast<Py_ssize_t>(size));
+      const char* arg = data_.data() + at_;
+      if (arg[size] != '\r' || arg[size + 1] != '\n') return {};
+      PyObject* bytes = PyBytes_FromStringAndSize(arg, static_cast<Py_ssize_t>(size));
       if (bytes == nullptr) throw nanobind::python_error();
       PyTuple_SET_ITEM(command.ptr(), static_cast<Py_ssize_t>(i), bytes);
       at_ += size + 2;
@@ -49,12 +49,12 @@ class Requests {
     return command;
   }
 
-  // Reads a line such as "*3", whose number has no sign and no leading zero.
+  // Parses a header line such as "*3". The number must have no sign and no leading zero.
   bool header(char kind, size_t& number) {
     if (at_ >= data_.size() || data_[at_] != kind) return false;
     size_t begin = ++at_;
     for (number = 0; at_ < data_.size() && data_[at_] >= '0' && data_[at_] <= '9'; at_++) {
-      if (at_ - begin == DIGITS_MAX) return false;
+      if (at_ - begin == MAX_DIGITS) return false;
       number = 10 * number + static_cast<size_t>(data_[at_] - '0');
     }
     if (at_ == begin || (data_[begin] == '0' && at_ - begin > 1)) return false;

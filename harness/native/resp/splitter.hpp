@@ -1,10 +1,10 @@
-// Where frames end in a stream of RESP
-// (https://redis.io/docs/latest/develop/reference/protocol-spec) that comes in pieces: whole
-// requests, or whole replies and push messages of RESP2 and RESP3.
+// Finds message boundaries in a RESP stream that arrives in arbitrary chunks: requests, or the
+// replies and push messages of RESP2 and RESP3
+// (https://redis.io/docs/latest/develop/reference/protocol-spec).
 //
-// It keeps counts and not bytes: what is still to come of a string, and how many elements of each
-// open array. So each byte is looked at once at most, however long a frame is, and those of strings
-// not at all. A parser that begins anew with each piece, as `Requests` does, is quadratic there.
+// It stores only counters: the bytes left in the current string, and the elements left in each open
+// aggregate. So it reads each byte at most once and skips the contents of strings. A parser that
+// restarts with every chunk, as `RequestParser` does, would be quadratic on large messages.
 #pragma once
 
 #include <algorithm>
@@ -15,61 +15,61 @@
 
 namespace harness {
 
-enum class Speaker { CLIENT, SERVER };
+enum class Sender { CLIENT, SERVER };
 
 class Splitter {
  public:
-  enum class Found { PART, WHOLE, BROKEN };
+  enum class Result { PART, WHOLE, BROKEN };
 
-  explicit Splitter(Speaker speaker) : speaker_(speaker) {}
+  explicit Splitter(Sender sender) : sender_(sender) {}
 
-  // Takes bytes from `at` on, up to the end of the open frame or of the piece, and moves `at`
-  // there. BROKEN: this is no RESP, and nothing can be said of what follows.
-  Found take(std::string_view piece, size_t& at) {
-    while (at < piece.size() || ended_) {
+  // Advances `at` to the end of the current message (WHOLE) or of the chunk (PART). BROKEN means
+  // that the stream is not RESP, and no later boundary can be found.
+  Result take(std::string_view chunk, size_t& at) {
+    while (at < chunk.size() || ended_) {
       if (ended_) {
         ended_ = false;
-        return Found::WHOLE;
+        return Result::WHOLE;
       }
-      if (string_ > 0) {
-        uint64_t some = std::min<uint64_t>(string_, piece.size() - at);
-        at += some;
-        string_ -= some;
-        if (string_ == 0) end_element();
+      if (string_bytes_left_ > 0) {
+        uint64_t skipped = std::min<uint64_t>(string_bytes_left_, chunk.size() - at);
+        at += skipped;
+        string_bytes_left_ -= skipped;
+        if (string_bytes_left_ == 0) end_element();
       } else if (kind_ == 0) {
-        if (!begin(piece[at])) return Found::BROKEN;
+        if (!begin(chunk[at])) return Result::BROKEN;
         if (sized_) at++;
       } else if (sized_) {
-        if (!read_size(piece[at++])) return Found::BROKEN;
+        if (!read_size(chunk[at++])) return Result::BROKEN;
       } else {
         auto* line_end =
-            static_cast<const char*>(std::memchr(piece.data() + at, '\n', piece.size() - at));
+            static_cast<const char*>(std::memchr(chunk.data() + at, '\n', chunk.size() - at));
         if (line_end == nullptr) {
-          at = piece.size();
+          at = chunk.size();
         } else {
-          at = static_cast<size_t>(line_end - piece.data()) + 1;
+          at = static_cast<size_t>(line_end - chunk.data()) + 1;
           end_element();
         }
       }
     }
-    return Found::PART;
+    return Result::PART;
   }
 
  private:
-  static constexpr size_t DEPTH_MAX = 1 << 10;
-  static constexpr int DIGITS_MAX = 18;
+  static constexpr size_t MAX_DEPTH = 1 << 10;
+  static constexpr int MAX_DIGITS = 18;
 
-  Speaker speaker_;
-  std::vector<uint64_t> open_;  // how many elements are still to come of each open array
-  uint64_t string_ = 0;         // how many bytes of a string, its line end included
-  char kind_ = 0;               // of the line that is open; 0: none
-  bool sized_ = false;          // whether that line says how much follows it
+  Sender sender_;
+  std::vector<uint64_t> elements_left_;  // for each open aggregate
+  uint64_t string_bytes_left_ = 0;       // including the trailing CRLF
+  char kind_ = 0;                        // the type byte of the current line, or 0 between lines
+  bool sized_ = false;                   // whether that line is a length header
   bool ended_ = false, negative_ = false;
-  bool returned_ = false;  // whether the line with the number has had its \r
+  bool saw_cr_ = false;  // whether the length header's \r has been read
   int digits_ = 0;
   uint64_t size_ = 0;
 
-  // Whether a line of this kind says how much follows it.
+  // Returns whether a line with this type byte is a length header.
   static bool is_sized(char kind) {
     return kind == '*' || kind == '$' || kind == '%' || kind == '~' || kind == '>' || kind == '|' ||
            kind == '=' || kind == '!';
@@ -84,57 +84,57 @@ class Splitter {
     kind_ = first;
     size_ = 0;
     digits_ = 0;
-    negative_ = returned_ = false;
+    negative_ = saw_cr_ = false;
     sized_ = is_sized(first);
-    if (speaker_ == Speaker::SERVER) return sized_ || is_plain(first);
-    if (!open_.empty()) return first == '$';
+    if (sender_ == Sender::SERVER) return sized_ || is_plain(first);
+    if (!elements_left_.empty()) return first == '$';
     if (first == '*') return true;
     sized_ = false;
     return first >= ' ' || first == '\r' || first == '\n' || first == '\t';
   }
 
-  // Reads the number of a line such as "*3", which ends in \r\n and nothing else: those who read
-  // the words of a whole request rely on it.
+  // Reads one byte of a length header such as "*3". The header must end in exactly \r\n, which the
+  // functions in commands.hpp rely on.
   bool read_size(char next) {
-    if (returned_) return next == '\n' && end_size();
+    if (saw_cr_) return next == '\n' && end_size();
     if (next >= '0' && next <= '9') {
       size_ = 10 * size_ + static_cast<uint64_t>(next - '0');
-      return ++digits_ <= DIGITS_MAX;
+      return ++digits_ <= MAX_DIGITS;
     }
     if (next == '-' && digits_ == 0 && !negative_) return negative_ = true;
-    returned_ = next == '\r' && digits_ > 0;
-    return returned_;
+    saw_cr_ = next == '\r' && digits_ > 0;
+    return saw_cr_;
   }
 
   bool end_size() {
     if (kind_ == '$' || kind_ == '=' || kind_ == '!') {
       if (negative_) {
-        if (speaker_ == Speaker::CLIENT) return false;
+        if (sender_ == Sender::CLIENT) return false;
         end_element();  // null
       } else {
-        string_ = size_ + 2;
+        string_bytes_left_ = size_ + 2;
         kind_ = 0;
       }
       return true;
     }
     uint64_t elements = negative_ ? 0 : size_;
     if (kind_ == '%' || kind_ == '|') elements *= 2;
-    if (kind_ == '|') elements++;  // attributes come before what they belong to
+    if (kind_ == '|') elements++;  // an attribute map includes the value that follows it
     if (elements == 0) {
       end_element();
       return true;
     }
     kind_ = 0;
-    open_.push_back(elements);
-    return open_.size() <= DEPTH_MAX;
+    elements_left_.push_back(elements);
+    return elements_left_.size() <= MAX_DEPTH;
   }
 
-  // An element has ended, and with it the arrays of which it was the last one.
+  // Ends an element, and every aggregate of which it was the last element.
   void end_element() {
     kind_ = 0;
-    while (!open_.empty()) {
-      if (--open_.back() > 0) return;
-      open_.pop_back();
+    while (!elements_left_.empty()) {
+      if (--elements_left_.back() > 0) return;
+      elements_left_.pop_back();
     }
     ended_ = true;
   }

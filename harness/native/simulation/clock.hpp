@@ -1,4 +1,4 @@
-// A machine's monotonic clock and wall clock.
+// The monotonic clock and the wall clock of a simulated machine.
 #pragma once
 
 #include <cstdint>
@@ -9,12 +9,12 @@ namespace harness {
 
 constexpr int64_t MILLION = 1'000'000;
 constexpr int64_t NANOS = 1'000'000'000;
-// When a world begins. It is not zero, so that no time is falsy in Python.
+// The start time of a simulation. It is non-zero, so that no timestamp is falsy in Python.
 constexpr int64_t START_NS = 1000 * NANOS;
 
 // A monotonic clock that runs `drift_ppm` parts per million fast, and a wall clock that is
-// `offset_ns` ahead of it. All times are whole nanoseconds, so that every machine computes the
-// same.
+// `offset_ns` ahead of it. "True time" is the simulator's own undistorted time. All times are
+// integer nanoseconds, so results are identical on every platform.
 class Clock {
  public:
   int64_t drift_ppm = 0;
@@ -23,15 +23,15 @@ class Clock {
   explicit Clock(int64_t epoch_ns) : offset_ns(epoch_ns) {}
 
   int64_t count(int64_t at) const {
-    int64_t passed = at - true_;
-    return counted_ + passed + floor_of(passed, drift_ppm, MILLION);
+    int64_t elapsed = at - true_;
+    return counted_ + elapsed + mul_div_floor(elapsed, drift_ppm, MILLION);
   }
 
   int64_t wall(int64_t at) const { return count(at) + offset_ns; }
 
-  // The first true time at which the monotonic clock reads `counted` or more.
+  // Returns the first true time at which the monotonic clock reads at least `counted`.
   int64_t true_time(int64_t counted) const {
-    int64_t at = true_ + floor_of(counted - counted_, MILLION, MILLION + drift_ppm);
+    int64_t at = true_ + mul_div_floor(counted - counted_, MILLION, MILLION + drift_ppm);
     while (count(at) < counted) at++;
     return at;
   }
@@ -50,7 +50,7 @@ class Clock {
   int64_t true_ = 0;
   int64_t counted_ = 0;
 
-  static int64_t floor_of(int64_t a, int64_t b, int64_t divisor) {
+  static int64_t mul_div_floor(int64_t a, int64_t b, int64_t divisor) {
     __int128 product = static_cast<__int128>(a) * b;
     __int128 quotient = product / divisor;
     return static_cast<int64_t>(quotient - (product % divisor != 0 && product < 0));

@@ -1,4 +1,5 @@
-// The event loop of a simulated world: events on virtual time, and the callbacks they make ready.
+// The simulator's event loop: a queue of events in virtual time, and the callbacks that they make
+// ready.
 #pragma once
 
 #include <nanobind/nanobind.h>
@@ -16,18 +17,18 @@ namespace harness {
 
 namespace nb = nanobind;
 
-constexpr double TIMER_S_MAX = 1e9;              // 31 years
+constexpr double MAX_TIMER_S = 1e9;              // 31 years
 constexpr uint64_t GOLDEN = 0x9E3779B97F4A7C15;  // 2**64 divided by the golden ratio
-constexpr int64_t COLLECT_EVERY_NS = NANOS;      // garbage
-// Limits of the livelock checks: steps in one instant, and time without a callback of the harness.
-constexpr int64_t STEPS_PER_INSTANT_MAX = 1'000'000;
+constexpr int64_t GC_INTERVAL_NS = NANOS;
+// Livelock limits: the steps within one instant, and the time without any callback of the harness.
+constexpr int64_t MAX_STEPS_PER_INSTANT = 1'000'000;
 constexpr int64_t LIVELOCK_NS = 3600 * NANOS;
 
-// A callback with its arguments, and the context that it runs in. One that has run, or was
-// cancelled, refers to nothing.
+// A callback with its arguments and context. It drops its references once it has run or is
+// cancelled.
 struct Callback {
   nb::object call, args, context;
-  double when = 0;  // of a timer: seconds on the clock of its machine
+  double when = 0;  // for a timer: the deadline in seconds, on its machine's clock
   bool cancelled = false;
 
   int traverse(visitproc visit, void* arg) const {
@@ -35,20 +36,21 @@ struct Callback {
     return 0;
   }
 
-  // What is released may call back, so it is taken out first; here and below.
+  // Releasing a reference can run Python code that re-enters this object, so the fields are cleared
+  // first. The other `drop` methods do the same.
   void drop() { nb::object released[] = {std::move(call), std::move(args), std::move(context)}; }
 };
 
-// The processor of a simulated process, which executes one callback after the other.
+// The CPU of a simulated process, which executes one callback at a time.
 struct Processor {
   nb::object clock_object;
   Clock* clock;
   nb::str lane;
   int64_t busy_until = 0;
-  bool runs = true;  // false while it is paused, and when it is dead
+  bool runs = true;  // false while the process is paused or dead
   bool waking = false;
-  std::deque<nb::object> inbox;    // callbacks that wait until it is free
-  std::vector<nb::object> parked;  // that became ready while it did not run
+  std::deque<nb::object> inbox;    // callbacks waiting for the CPU
+  std::vector<nb::object> parked;  // callbacks that became ready while it was not running
 
   Processor(nb::object clock, nb::str lane)
       : clock_object(clock), clock(nb::cast<Clock*>(clock)), lane(lane) {}
@@ -66,24 +68,24 @@ struct Processor {
   }
 };
 
-// Events in order of time. Events of the same time are ordered by a draw for their lane (the
-// process or disk that they belong to), those of one lane as they were added.
+// The event queue. Simultaneous events are ordered pseudo-randomly by lane, which is the process or
+// disk that they belong to. Within a lane they keep their insertion order.
 class Events {
  public:
   int64_t now = START_NS;
 
-  // `process`: the context variable that holds the `Processor` whose code runs, None for the
-  // harness. `loop`: draws the order of lanes, and is told of errors.
+  // `process` is the context variable that holds the running `Processor`, or None for the harness.
+  // `loop` supplies the random order of lanes and handles errors.
   Events(nb::object loop, nb::object process, nb::object clock)
       : loop_(loop), process_(process), clock_object_(clock), clock_(nb::cast<Clock*>(clock)) {}
 
-  // --- what asyncio calls
+  // --- called by asyncio
 
   double time() { return static_cast<double>(clock_of(running()).count(now)) / NANOS; }
 
   nb::object call_soon(nb::object call, nb::args args, nb::object context) {
     nb::object callback = make(call, args, context);
-    if (!over_) ready_.push_back(callback);
+    if (!ended_) ready_.push_back(callback);
     return callback;
   }
 
@@ -96,26 +98,26 @@ class Events {
     return timer(running(), nanos(when), call, args, context);
   }
 
-  // --- what the world calls
+  // --- called by the simulator
 
-  // Call `call(*args)` at a true time, outside every process.
+  // Calls `call(*args)` at a true time, outside any process.
   void at(int64_t time, nb::handle lane, nb::object call, nb::args args) {
     push(std::max(time, now), lane, Kind::call, call, args);
   }
 
-  // Run a callback at a true time, even if its process is busy then (but not while it is paused).
+  // Runs a callback at a true time, even if its process is busy, but not while it is paused.
   void run_at(int64_t time, nb::handle lane, nb::object callback) {
     push(std::max(time, now), lane, Kind::run, callback, nb::object());
   }
 
-  // Run a callback of a process at a true time, or when its processor is free.
+  // Runs a callback of a process at a true time, or as soon afterwards as its CPU is free.
   void deliver_at(int64_t time, nb::handle lane, nb::object process, nb::object callback) {
     push(std::max(time, now), lane, Kind::deliver, callback, process);
   }
 
-  // Run a callback of a process when its processor is free; the harness (None) always is.
+  // Runs a callback of a process when its CPU is free. The harness (None) is never busy.
   void deliver(nb::handle process, nb::object callback) {
-    if (over_) return;
+    if (ended_) return;
     if (!process.is_none()) {
       Processor& processor = of(process);
       if (processor.busy_until > now || !processor.inbox.empty()) {
@@ -127,13 +129,13 @@ class Events {
     ready_.push_back(std::move(callback));
   }
 
-  // Deliver what became ready while the process was paused.
+  // Delivers the callbacks that became ready while the process was paused.
   void resume(nb::handle process) {
     std::vector<nb::object> parked = std::exchange(of(process).parked, {});
     for (nb::object& callback : parked) deliver(process, std::move(callback));
   }
 
-  // Recompute the true times of a clock's pending timers, after its drift has changed.
+  // Recomputes the true times of a clock's pending timers after its drift has changed.
   void reset_timers(const Clock& clock) {
     for (Event& event : heap_)
       if (event.kind == Kind::timer && &clock_of(event.with) == &clock)
@@ -141,7 +143,7 @@ class Events {
     std::make_heap(heap_.begin(), heap_.end(), later);
   }
 
-  // Process events, each with all callbacks that it makes ready, until `stop` is called.
+  // Processes events, each with all the callbacks that it makes ready, until `stop` is called.
   void run() {
     while (!stopping_) {
       if (ready_.empty()) advance();
@@ -156,9 +158,9 @@ class Events {
 
   void stop() { stopping_ = true; }
 
-  // Ignore all calls and timers from now on, and forget those that are pending.
+  // Discards all pending calls and timers, and ignores new ones.
   void end() {
-    over_ = true;
+    ended_ = true;
     drop();
   }
 
@@ -182,27 +184,27 @@ class Events {
 
   struct Event {
     int64_t at;
-    uint64_t drawn, added;
+    uint64_t tiebreak, sequence;
     Kind kind;
-    int64_t deadline;  // of a timer, on the monotonic clock of its machine
+    int64_t deadline;  // for a timer, on its machine's monotonic clock
     nb::object what;   // a Callback, a Processor to wake, or any callable
-    nb::object with;   // its process, or the arguments
+    nb::object with;   // its process, or the call's arguments
   };
 
   nb::object loop_, process_, clock_object_;
   Clock* clock_;
-  int64_t heard_ = START_NS;  // when a callback of the harness last ran
+  int64_t harness_ran_at_ = START_NS;  // when a callback of the harness last ran
   int64_t collect_at_ = START_NS;
   int64_t steps_ = 0;  // in this instant
-  uint64_t added_ = 0;
-  bool stopping_ = false, over_ = false;
+  uint64_t sequence_ = 0;
+  bool stopping_ = false, ended_ = false;
   std::vector<Event> heap_;
   std::deque<nb::object> ready_;
-  nb::dict orders_;  // of lanes
+  nb::dict orders_;  // by lane: its random number
 
   static bool later(const Event& a, const Event& b) {
     if (a.at != b.at) return a.at > b.at;
-    return a.drawn != b.drawn ? a.drawn > b.drawn : a.added > b.added;
+    return a.tiebreak != b.tiebreak ? a.tiebreak > b.tiebreak : a.sequence > b.sequence;
   }
 
   static Callback& callback_of(nb::handle object) { return *nb::inst_ptr<Callback>(object); }
@@ -212,7 +214,7 @@ class Events {
     return process.is_none() ? *clock_ : *of(process).clock;
   }
 
-  // The process whose code runs.
+  // Returns the process whose code is running.
   nb::object running() const {
     PyObject* found = nullptr;
     if (PyContextVar_Get(process_.ptr(), nullptr, &found) < 0) nb::raise_python_error();
@@ -220,7 +222,7 @@ class Events {
   }
 
   static int64_t nanos(double seconds) {  // rounded up: a timer never fires early
-    return static_cast<int64_t>(std::ceil(std::min(seconds, TIMER_S_MAX) * NANOS));
+    return static_cast<int64_t>(std::ceil(std::min(seconds, MAX_TIMER_S) * NANOS));
   }
 
   static nb::object make(nb::object& call, nb::args& args, nb::object& context) {
@@ -243,16 +245,16 @@ class Events {
   uint64_t order(nb::handle lane) {
     if (PyObject* known = PyDict_GetItemWithError(orders_.ptr(), lane.ptr()))
       return PyLong_AsUnsignedLongLong(known);
-    nb::object made = loop_.attr("_order_of")(lane);
-    orders_[lane] = made;
-    return nb::cast<uint64_t>(made);
+    nb::object lane_order = loop_.attr("_order_of")(lane);
+    orders_[lane] = lane_order;
+    return nb::cast<uint64_t>(lane_order);
   }
 
   void push(int64_t at, nb::handle lane, Kind kind, nb::object what, nb::object with,
             int64_t deadline = 0) {
-    if (over_) return;
-    uint64_t drawn = ((static_cast<uint64_t>(at) ^ order(lane)) * GOLDEN & (~0ULL >> 2)) >> 20;
-    heap_.push_back({at, drawn, ++added_, kind, deadline, std::move(what), std::move(with)});
+    if (ended_) return;
+    uint64_t tiebreak = ((static_cast<uint64_t>(at) ^ order(lane)) * GOLDEN & (~0ULL >> 2)) >> 20;
+    heap_.push_back({at, tiebreak, ++sequence_, kind, deadline, std::move(what), std::move(with)});
     std::push_heap(heap_.begin(), heap_.end(), later);
   }
 
@@ -262,7 +264,7 @@ class Events {
          nb::object());
   }
 
-  // Take the next callback of the inbox, now that the processor is free.
+  // Takes the next callback from the inbox if the CPU is free.
   void wake(nb::handle process) {
     Processor& processor = of(process);
     processor.waking = false;
@@ -273,7 +275,7 @@ class Events {
     if (!processor.inbox.empty()) wake_later(processor, process);
   }
 
-  // Process events until one of them makes a callback ready.
+  // Processes events until one of them makes a callback ready.
   void advance() {
     while (ready_.empty()) {
       if (heap_.empty()) loop_.attr("_starve")();
@@ -284,13 +286,13 @@ class Events {
         now = event.at;
         steps_ = 0;
         if (now >= collect_at_) {
-          collect_at_ = now + COLLECT_EVERY_NS;
+          collect_at_ = now + GC_INTERVAL_NS;
           loop_.attr("_collect")();
         }
       }
-      happen(event);
+      dispatch(event);
       count_step();
-      if (now - heard_ > LIVELOCK_NS) check_silence();
+      if (now - harness_ran_at_ > LIVELOCK_NS) check_livelock();
     }
   }
 
@@ -301,12 +303,12 @@ class Events {
     });
   }
 
-  void check_silence() {
-    heard_ = now;
+  void check_livelock() {
+    harness_ran_at_ = now;
     if (!harness_waits()) loop_.attr("_fall_silent")();
   }
 
-  void happen(Event& event) {
+  void dispatch(Event& event) {
     switch (event.kind) {
       case Kind::timer:
         if (!callback_of(event.what).cancelled) deliver(event.with, std::move(event.what));
@@ -326,7 +328,7 @@ class Events {
   }
 
   void count_step() {
-    if (++steps_ > STEPS_PER_INSTANT_MAX) loop_.attr("_stand_still")();
+    if (++steps_ > MAX_STEPS_PER_INSTANT) loop_.attr("_stand_still")();
   }
 
   void execute(nb::object& object) {
@@ -336,13 +338,14 @@ class Events {
     if (PyContext_Enter(context.ptr()) < 0) nb::raise_python_error();
     nb::object process = running();
     if (process.is_none()) {
-      heard_ = now;
+      harness_ran_at_ = now;
     } else if (!of(process).runs) {
       PyContext_Exit(context.ptr());
       of(process).parked.push_back(object);
       return;
     }
-    nb::object call = callback.call, args = callback.args;  // which it may cancel
+    // Owned copies: the callback may cancel itself.
+    nb::object call = callback.call, args = callback.args;
     PyObject* result = PyObject_Vectorcall(call.ptr(), &PyTuple_GET_ITEM(args.ptr(), 0),
                                            PyTuple_GET_SIZE(args.ptr()), nullptr);
     if (result) {

@@ -1,4 +1,4 @@
-// A directed link between two hosts of a simulated world: latency, loss, faults and counters.
+// A directed network link between two simulated hosts: latency, loss, faults and counters.
 #pragma once
 
 #include <nanobind/nanobind.h>
@@ -25,48 +25,49 @@ class Link {
   int64_t extra_ns = 0, jitter_ns = 0, bytes_per_s;
   int64_t passed = 0, held_total = 0, held_now = 0, delayed = 0, dropped = 0, lost = 0;
 
-  // `delays`: the `Delays` of the world. `rng`: the link's own random stream.
+  // `delays`: the simulation's `Delays`. `rng`: the link's own random stream.
   Link(nb::str source, nb::str sink, nb::object delays, nb::object rng, TraceText& trace)
       : source(std::move(source)),
         sink(std::move(sink)),
         bytes_per_s(nb::cast<int64_t>(delays.attr("bytes_per_s"))),
         trace_(trace),
         local_(this->source.equal(this->sink)),
-        draw_(rng.attr("getrandbits")),
+        getrandbits_(rng.attr("getrandbits")),
         low_ns_(nb::cast<int64_t>(delays.attr("low_ns"))),
         high_ns_(nb::cast<int64_t>(delays.attr("high_ns"))),
         slow_per_1024_(nb::cast<int64_t>(delays.attr("slow_per_1024"))),
-        usual_bytes_per_s_(bytes_per_s) {}
+        base_bytes_per_s_(bytes_per_s) {}
 
-  // Set additional delay and jitter, and the bandwidth; 0 restores the usual one.
+  // Sets the additional delay and jitter, and the bandwidth. A bandwidth of 0 restores the default.
   void reshape(int64_t delay_ns, int64_t jitter, int64_t bandwidth) {
     extra_ns = delay_ns;
     jitter_ns = jitter;
-    bytes_per_s = bandwidth ? bandwidth : usual_bytes_per_s_;
+    bytes_per_s = bandwidth ? bandwidth : base_bytes_per_s_;
   }
 
-  // Draw a segment's latency, retransmissions of lost segments included.
+  // Samples the latency of a segment, including retransmissions if it is lost.
   int64_t latency() {
     if (local_) return LOOPBACK_NS;
-    int64_t drawn = draw(30);
-    int64_t took = low_ns_ + ((high_ns_ - low_ns_) * (drawn & 0xFFFFF) >> 20);
-    if (drawn >> 20 < slow_per_1024_) took *= 2 + draw(4);
+    int64_t sample = random_bits(30);
+    int64_t latency_ns = low_ns_ + ((high_ns_ - low_ns_) * (sample & 0xFFFFF) >> 20);
+    if (sample >> 20 < slow_per_1024_) latency_ns *= 2 + random_bits(4);
     if (extra_ns || jitter_ns)
-      took += std::max<int64_t>(0, extra_ns + (jitter_ns * (draw(20) - (1 << 19)) >> 19));
-    for (int64_t wait = RETRANSMIT_NS; loss_per_1024 && draw(10) < loss_per_1024;
+      latency_ns +=
+          std::max<int64_t>(0, extra_ns + (jitter_ns * (random_bits(20) - (1 << 19)) >> 19));
+    for (int64_t wait = RETRANSMIT_NS; loss_per_1024 && random_bits(10) < loss_per_1024;
          wait = std::min(2 * wait, 8 * RETRANSMIT_NS)) {
-      took += wait;
+      latency_ns += wait;
       lost++;
     }
-    return took;
+    return latency_ns;
   }
 
-  // Send a segment `later` nanoseconds after `now`, and note it; return when it arrives, which is
-  // not before `earliest`.
+  // Sends a segment `later` nanoseconds after `now`, and traces it. Returns its arrival time, which
+  // is not before `earliest`.
   int64_t send(int64_t now, int64_t connection, const char* kind, int64_t size, uint32_t checksum,
                int64_t earliest, int64_t later) {
     passed += size;
-    if (extra_ns || jitter_ns || bytes_per_s != usual_bytes_per_s_) delayed += size;
+    if (extra_ns || jitter_ns || bytes_per_s != base_bytes_per_s_) delayed += size;
     free_ns_ = std::max(now, free_ns_) + size * NANOS / bytes_per_s;
     int64_t at = std::max(free_ns_ + later + latency(), earliest);
     line_.assign(source.c_str()).append(">").append(sink.c_str()).append(" #");
@@ -79,14 +80,14 @@ class Link {
   }
 
  private:
-  TraceText& trace_;  // which lives longer
-  std::string line_;  // of the trace; kept for its memory
+  TraceText& trace_;  // outlives the link
+  std::string line_;  // a scratch buffer, reused to avoid allocations
   bool local_;
-  nb::object draw_;
-  int64_t low_ns_, high_ns_, slow_per_1024_, usual_bytes_per_s_;
-  int64_t free_ns_ = 0;  // when it has sent the last segment
+  nb::object getrandbits_;
+  int64_t low_ns_, high_ns_, slow_per_1024_, base_bytes_per_s_;
+  int64_t free_ns_ = 0;  // when the last segment has been transmitted
 
-  int64_t draw(int bits) { return nb::cast<int64_t>(draw_(bits)); }
+  int64_t random_bits(int bits) { return nb::cast<int64_t>(getrandbits_(bits)); }
 };
 
 }  // namespace harness

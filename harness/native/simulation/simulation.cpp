@@ -1,4 +1,4 @@
-// Python bindings of the simulated world: clocks, processors, events.
+// Python bindings of the simulator's clocks, processors, events, traces and links.
 #include "simulation/simulation.hpp"
 
 #include <nanobind/stl/string_view.h>
@@ -14,7 +14,7 @@ using namespace harness;
 
 namespace {
 
-// What Python's garbage collector needs to know of a class: the objects that it refers to.
+// Support for Python's cycle collector, for classes that hold Python references.
 template <typename T>
 int traverse(PyObject* self, visitproc visit, void* arg) {
   Py_VISIT(Py_TYPE(self));
@@ -28,9 +28,9 @@ int clear(PyObject* self) {
 }
 
 template <typename T>
-PyType_Slot collected[] = {{Py_tp_traverse, reinterpret_cast<void*>(traverse<T>)},
-                           {Py_tp_clear, reinterpret_cast<void*>(clear<T>)},
-                           {0, nullptr}};
+PyType_Slot gc_slots[] = {{Py_tp_traverse, reinterpret_cast<void*>(traverse<T>)},
+                          {Py_tp_clear, reinterpret_cast<void*>(clear<T>)},
+                          {0, nullptr}};
 
 }  // namespace
 
@@ -48,7 +48,7 @@ void harness::bind_simulation(nb::module_& m) {
       .def("true", &Clock::true_time, "counted"_a)
       .def("drift", &Clock::drift, "true"_a, "ppm"_a)
       .def("jump", &Clock::jump, "ns"_a);
-  nb::class_<Callback>(m, "Callback", nb::type_slots(collected<Callback>))
+  nb::class_<Callback>(m, "Callback", nb::type_slots(gc_slots<Callback>))
       .def(
           "__init__",
           [](Callback* self, nb::object call, nb::tuple args, nb::object context) {
@@ -62,11 +62,11 @@ void harness::bind_simulation(nb::module_& m) {
            })
       .def("cancelled", [](const Callback& self) { return self.cancelled; })
       .def("when", [](const Callback& self) { return self.when; });
-  nb::class_<Processor>(m, "Processor", nb::type_slots(collected<Processor>))
+  nb::class_<Processor>(m, "Processor", nb::type_slots(gc_slots<Processor>))
       .def(nb::init<nb::object, nb::str>(), "clock"_a, "lane"_a)
       .def_rw("busy_until", &Processor::busy_until)
       .def_rw("runs", &Processor::runs);
-  nb::class_<Events>(m, "Events", nb::type_slots(collected<Events>))
+  nb::class_<Events>(m, "Events", nb::type_slots(gc_slots<Events>))
       .def(nb::init<nb::object, nb::object, nb::object>(), "loop"_a, "process"_a, "clock"_a)
       .def_ro("now", &Events::now)
       .def("time", &Events::time)
@@ -83,7 +83,7 @@ void harness::bind_simulation(nb::module_& m) {
       .def("run", &Events::run)
       .def("stop", &Events::stop)
       .def("end", &Events::end);
-  nb::class_<TraceText>(m, "TraceText", nb::type_slots(collected<TraceText>))
+  nb::class_<TraceText>(m, "TraceText", nb::type_slots(gc_slots<TraceText>))
       .def(nb::init<nb::object>(), "write"_a)
       .def_ro("count", &TraceText::count)
       .def_rw("sealed", &TraceText::sealed)

@@ -1,4 +1,4 @@
-// The text of a simulated run's trace, a line for each event.
+// Formats and buffers the trace of a simulated run, with one line per event.
 #pragma once
 
 #include <nanobind/nanobind.h>
@@ -15,7 +15,7 @@ namespace harness {
 
 namespace nb = nanobind;
 
-// Append a number, with zeros before it up to a width. snprintf takes several times as long.
+// Appends a number, zero-padded to `width`. snprintf takes several times as long.
 inline void append_number(std::string& text, int64_t number, size_t width = 0, int base = 10) {
   char digits[24];
   char* end = std::to_chars(digits, digits + sizeof digits, number, base).ptr;
@@ -26,26 +26,26 @@ inline void append_number(std::string& text, int64_t number, size_t width = 0, i
 
 class TraceText {
  public:
-  int64_t count = 0;    // of the lines
-  bool sealed = false;  // ignores later ones
+  int64_t count = 0;    // lines so far
+  bool sealed = false;  // if set, further lines are ignored
 
-  // `write`: is given the text in pieces.
+  // `write` receives the text in chunks.
   explicit TraceText(nb::object write) : write_(std::move(write)) {}
 
   void add(int64_t now, std::string_view what) {
     if (sealed) return;
-    int64_t passed = now - START_NS;
-    append_number(text_, passed / NANOS);
+    int64_t elapsed = now - START_NS;
+    append_number(text_, elapsed / NANOS);
     text_.push_back('.');
-    append_number(text_, passed % NANOS, 9);
+    append_number(text_, elapsed % NANOS, 9);
     text_.append(" ").append(what).push_back('\n');
     count++;
-    if (text_.size() >= PIECE_BYTES) flush();
+    if (text_.size() >= CHUNK_BYTES) flush();
   }
 
   void flush() {
-    std::string piece = std::exchange(text_, {});
-    if (!piece.empty()) write_(nb::bytes(piece.data(), piece.size()));
+    std::string chunk = std::exchange(text_, {});
+    if (!chunk.empty()) write_(nb::bytes(chunk.data(), chunk.size()));
   }
 
   int traverse(visitproc visit, void* arg) const {
@@ -56,7 +56,7 @@ class TraceText {
   void drop() { write_.reset(); }
 
  private:
-  static constexpr size_t PIECE_BYTES = 1 << 16;
+  static constexpr size_t CHUNK_BYTES = 1 << 16;
 
   nb::object write_;
   std::string text_;

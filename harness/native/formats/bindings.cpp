@@ -1,6 +1,6 @@
-// Python bindings of histories in files: from their text to columns, without an object for an
-// event.
-#include "formats/scanned.hpp"
+// Python bindings of the history file readers, which go from text to columns without creating a
+// Python object per event.
+#include "formats/bindings.hpp"
 
 #include <nanobind/stl/optional.h>
 #include <nanobind/stl/string.h>
@@ -14,7 +14,7 @@
 #include "formats/sessions.hpp"
 #include "formats/text_steps.hpp"
 #include "formats/values.hpp"
-#include "isolation/judge.hpp"
+#include "isolation/checker.hpp"
 
 namespace nb = nanobind;
 using namespace nb::literals;
@@ -23,7 +23,7 @@ using namespace harness::transactions;
 
 namespace {
 
-// The bytes of a Python object, as long as it lives.
+// Holds the buffer of a Python object.
 class Buffer {
  public:
   explicit Buffer(nb::object owner) {
@@ -39,36 +39,36 @@ class Buffer {
   Py_buffer view_;
 };
 
-// Gives back the pages of a mapped text as it is read; who needs one again gets it from the file.
-// So a file need not fit into memory.
-class Passed {
+// Releases the pages of a memory-mapped file as it is read, so that the file need not fit in
+// memory. A page that is accessed again is reloaded from the file.
+class PageReleaser {
  public:
-  // `mapped`: whether the text is a file's; of other texts nothing is given back.
-  Passed(std::string_view text, bool mapped) : text_(text), mapped_(mapped) {}
+  // Does nothing unless `mapped`, because MADV_DONTNEED would discard other memory's contents.
+  PageReleaser(std::string_view text, bool mapped) : text_(text), mapped_(mapped) {}
 
   void operator()(size_t until) {
-    if (!mapped_ || until < from_ + STEP) return;
-    until -= until % STEP;
+    if (!mapped_ || until < from_ + RELEASE_BYTES) return;
+    until -= until % RELEASE_BYTES;
     madvise(const_cast<char*>(text_.data()) + from_, until - from_, MADV_DONTNEED);
     from_ = until;
   }
 
  private:
-  static constexpr size_t STEP = 1 << 24;  // whole pages, from the first one on
+  static constexpr size_t RELEASE_BYTES = 1 << 24;  // a multiple of the page size
   std::string_view text_;
   bool mapped_;
   size_t from_ = 0;
 };
 
-// Where a list begins with a list of steps, or [group, steps].
+// Returns whether a value looks like a list of steps or, if `grouped`, like [group, steps].
 bool has_steps(std::string_view value, bool grouped) {
-  Json json(value);
-  if (!json.pass('[') || json.pass(']')) return false;
+  JsonScanner json(value);
+  if (!json.consume('[') || json.consume(']')) return false;
   if (grouped) {
     json.value();
-    if (!json.pass(',') || !json.pass('[')) return false;
+    if (!json.consume(',') || !json.consume('[')) return false;
   }
-  if (!json.pass('[')) return false;
+  if (!json.consume('[')) return false;
   json.skip_space();
   if (json.peek() != '"') return false;
   std::string_view what = json.value();
@@ -76,34 +76,36 @@ bool has_steps(std::string_view value, bool grouped) {
          what == "\"write\"" || what == "\"delete\"" || what == "\"select\"";
 }
 
-// Whether a value is a list of two, of which the first is no list; of a cas, also [key, old, new].
+// Returns whether a value looks like [key, value] with a non-list key. A cas may also be [key, old,
+// new].
 bool may_be_keyed(std::string_view value, bool is_cas) {
-  Json json(value);
-  if (!json.pass('[') || json.pass(']')) return false;
+  JsonScanner json(value);
+  if (!json.consume('[') || json.consume(']')) return false;
   json.skip_space();
   if (json.peek() == '[') return false;
   json.value();
-  if (!json.pass(',')) return false;
+  if (!json.consume(',')) return false;
   json.value();
-  if (is_cas && json.pass(',')) json.value();
-  return json.pass(']');
+  if (is_cas && json.consume(',')) json.value();
+  return json.consume(']');
 }
 
 class Text {
  public:
-  // `mapped`: whether the data are a file's, see `Passed`.
+  // `mapped`: whether `data` is a memory-mapped file; see `PageReleaser`.
   Text(nb::object data, bool own, bool edn, bool drops_nil, bool keyed, bool mapped)
       : buffer_(data), text_(buffer_.text()), mapped_(mapped) {
     if (edn) {
-      EdnToJson translator(text_, own);  // others' events are counted
-      auto lines = translator.lines(passed());
+      EdnToJson translator(text_, own);  // foreign histories are indexed by counting
+      auto lines = translator.lines(page_releaser());
       left_out_index_ = translator.left_out_index;
-      if (!lines) throw Unusual();
+      if (!lines) throw UnsupportedInput();
       json_ = std::move(*lines);
       text_ = json_.text();
       mapped_ = false;
     }
-    operations_ = std::make_unique<Operations>(text_, Dialect{own, drops_nil, keyed}, passed());
+    operations_ =
+        std::make_unique<Operations>(text_, Dialect{own, drops_nil, keyed}, page_releaser());
   }
 
   size_t size() const { return operations_->all.size(); }
@@ -125,66 +127,67 @@ class Text {
   }
   bool is_keyed() const {
     for (const Operation& each : operations_->all)
-      if (!may_be_keyed(each.asked, operations_->names[each.f] == "cas")) return false;
+      if (!may_be_keyed(each.invoked, operations_->names[each.f] == "cas")) return false;
     return true;
   }
 
-  // Return where an operation was invoked and ended, and these events.
+  // Returns (call position, return position, invocation event, completion event or None).
   nb::tuple operation(size_t i) const {
-    const Operation& its = operations_->all.at(i);
-    nb::object end = its.ret < 0 ? nb::none() : nb::object(event(its.end_line));
-    return nb::make_tuple(its.call, its.ret, event(its.line), end);
+    const Operation& op = operations_->all.at(i);
+    nb::object end = op.ret < 0 ? nb::none() : nb::object(event(op.end_line));
+    return nb::make_tuple(op.call, op.ret, event(op.line), end);
   }
 
-  // Return the number of the operation that was invoked at a position, or -1.
+  // Returns the index of the operation invoked at position `call`, or -1.
   int64_t at(int64_t call) const {
     auto& all = operations_->all;
     auto found = std::lower_bound(all.begin(), all.end(), call,
-                                  [](const Operation& its, int64_t c) { return its.call < c; });
+                                  [](const Operation& op, int64_t c) { return op.call < c; });
     return found == all.end() || found->call != call ? -1 : found - all.begin();
   }
 
-  std::unique_ptr<Judge> transactions(bool grouped, bool timed, const std::string& initial) {
+  std::unique_ptr<IsolationChecker> transactions(bool grouped, bool timed,
+                                                 const std::string& initial) {
     auto read = [&](const std::set<int32_t>& whole) {
-      return TextSteps(operations_->all, grouped, initial, whole, passed()).steps();
+      return TextSteps(operations_->all, grouped, initial, whole, page_releaser()).steps();
     };
-    nb::gil_scoped_release python;
-    return std::make_unique<Judge>(read, timed, initial.starts_with('['));
+    nb::gil_scoped_release gil;
+    return std::make_unique<IsolationChecker>(read, timed, initial.starts_with('['));
   }
 
   nb::dict columns(bool keyed, bool primary) const;
 
  private:
   Buffer buffer_;
-  Written json_;  // of an EDN text
+  TextBuffer json_;  // the translation, if the input is EDN
   std::string_view text_;
   bool mapped_, left_out_index_ = false;
   std::unique_ptr<Operations> operations_;
 
-  Passed passed() const { return {text_, mapped_}; }
+  PageReleaser page_releaser() const { return {text_, mapped_}; }
 
   nb::bytes event(size_t at) const {
-    std::string_view text = Json(text_.substr(at)).value();
+    std::string_view text = JsonScanner(text_.substr(at)).value();
     return nb::bytes(text.data(), text.size());
   }
 };
 
-// Return a column as bytes, and free it.
+// Returns a column as bytes, and frees it.
 template <typename T>
 nb::bytes bytes_of(std::vector<T>& column) {
-  std::vector<T> its = std::move(column);
-  return nb::bytes(reinterpret_cast<const char*>(its.data()), its.size() * sizeof(T));
+  std::vector<T> owned = std::move(column);
+  return nb::bytes(reinterpret_cast<const char*>(owned.data()), owned.size() * sizeof(T));
 }
 
-// Numbers values for `harness.history.columns`; 0 is nil.
-class Table {
+// Assigns dense ids to values for `harness.history.columns`. Id 0 is nil.
+class ValueTable {
  public:
-  Values values;
+  ValueTokens values;
   std::vector<Token> tokens{NIL};
 
-  // `expected`: about how many values there are. Numbers that are not much higher are found at
-  // once.
-  explicit Table(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
+  // `expected` is the approximate number of values. Tokens up to a small multiple of it are looked
+  // up in an array instead of the hash table.
+  explicit ValueTable(size_t expected) : small_below_(8 * static_cast<Token>(expected) + 1024) {}
 
   int32_t number(std::string_view text) {
     Token token = values.token(text);
@@ -198,16 +201,17 @@ class Table {
     return is_new ? at->second = add(token) : at->second;
   }
 
-  // Return (whole numbers in the place of all values, the places and texts of the others).
+  // `numbers` returns the value of each id, with 0 for non-integers. `others` returns (id, JSON
+  // text) for those non-integers.
   nb::list numbers() const {
     nb::list found;
-    for (Token token : tokens) found.append(Values::is_number(token) ? token / 2 : 0);
+    for (Token token : tokens) found.append(ValueTokens::is_number(token) ? token / 2 : 0);
     return found;
   }
   nb::list others() const {
     nb::list found;
     for (size_t i = 1; i < tokens.size(); i++)
-      if (!Values::is_number(tokens[i]))
+      if (!ValueTokens::is_number(tokens[i]))
         found.append(nb::make_tuple(i, tokens[i] == EMPTY ? "[]" : values.texts()[tokens[i] / 2]));
     return found;
   }
@@ -226,15 +230,15 @@ class Table {
 nb::dict Text::columns(bool keyed, bool primary) const {
   std::vector<int64_t> call, ret;
   std::vector<int32_t> key, f, shape, parts[3];
-  std::vector<int32_t> used(operations_->names.size(), -1);  // numbers of names
+  std::vector<int32_t> used(operations_->names.size(), -1);  // by function name: its id in `names`
   std::vector<std::string> names;
-  Table values(operations_->all.size()), keys(operations_->all.size());
+  ValueTable values(operations_->all.size()), keys(operations_->all.size());
   for (auto* column : {&call, &ret}) column->reserve(operations_->all.size());
   for (auto* column : {&f, &shape, &parts[0], &parts[1], &parts[2]})
     column->reserve(operations_->all.size());
   {
-    Passed passed_ = passed();
-    nb::gil_scoped_release python;
+    PageReleaser release_pages = page_releaser();
+    nb::gil_scoped_release gil;
     for (const Operation& each : operations_->all) {
       if (each.ended == Ended::fail || (primary && each.elsewhere)) continue;
       call.push_back(each.call);
@@ -245,31 +249,31 @@ nb::dict Text::columns(bool keyed, bool primary) const {
       }
       f.push_back(used[each.f]);
       std::string_view text = each.value();
-      Json json(text);
+      JsonScanner json(text);
       if (keyed) {
-        if (!json.pass('[')) throw Unusual();
+        if (!json.consume('[')) throw UnsupportedInput();
         key.push_back(keys.number(json.value()) - 1);
-        if (key.back() < 0 || !json.pass(',')) throw Unusual();
+        if (key.back() < 0 || !json.consume(',')) throw UnsupportedInput();
         text = json.value();
-        if (!json.pass(']')) throw Unusual();
+        if (!json.consume(']')) throw UnsupportedInput();
       }
       int32_t numbers[3] = {}, count = 0;
-      Json list(text);
-      bool flat = list.pass('[') && !list.pass(']');
+      JsonScanner list(text);
+      bool flat = list.consume('[') && !list.consume(']');
       while (flat && count < 3) {
         list.skip_space();
         flat = list.peek() != '[' && list.peek() != '{';
         if (flat) numbers[count++] = values.number(list.value());
-        if (!flat || !list.pass(',')) break;
+        if (!flat || !list.consume(',')) break;
       }
-      if (!flat || count < 2 || !list.pass(']')) {
+      if (!flat || count < 2 || !list.consume(']')) {
         count = 0;
         numbers[0] = values.number(text);
         numbers[1] = numbers[2] = 0;
       }
       shape.push_back(count);
       for (int i = 0; i < 3; i++) parts[i].push_back(numbers[i]);
-      passed_(each.line);
+      release_pages(each.line);
     }
   }
   nb::dict found;
@@ -285,7 +289,7 @@ nb::dict Text::columns(bool keyed, bool primary) const {
   return found;
 }
 
-// Transactions by session, see `SessionLines`.
+// A history in Plume's format; see `SessionLines`.
 class Sessions {
  public:
   explicit Sessions(nb::object data) : buffer_(data), lines_(buffer_.text()) {}
@@ -295,13 +299,13 @@ class Sessions {
     size_t begin = lines_.begins.at(i), end = lines_.begins.at(i + 1);
     return nb::make_tuple(lines_.session[i], nb::bytes(buffer_.text().data() + begin, end - begin));
   }
-  std::unique_ptr<Judge> transactions() {
-    nb::gil_scoped_release python;
+  std::unique_ptr<IsolationChecker> transactions() {
+    nb::gil_scoped_release gil;
     auto read = [&](const std::set<int32_t>&) {
       Steps found = std::exchange(lines_.steps, {});
       return found.size() ? std::move(found) : SessionLines(buffer_.text()).steps;
     };
-    return std::make_unique<Judge>(read, false);
+    return std::make_unique<IsolationChecker>(read, false);
   }
 
  private:
@@ -311,9 +315,9 @@ class Sessions {
 
 }  // namespace
 
-void harness::bind_scanned(nb::module_& m) {
-  nb::exception<Unusual>(m, "Unusual", PyExc_ValueError);
-  nb::class_<Text>(m, "Text", "The operations in the text of a history.")
+void harness::bind_formats(nb::module_& m) {
+  nb::exception<UnsupportedInput>(m, "Unusual", PyExc_ValueError);
+  nb::class_<Text>(m, "Text", "A scanned history file.")
       .def(nb::init<nb::object, bool, bool, bool, bool, bool>(), "data"_a, "own"_a, "edn"_a,
            "drops_nil"_a, "keyed"_a, "mapped"_a)
       .def("__len__", &Text::size)
@@ -328,7 +332,7 @@ void harness::bind_scanned(nb::module_& m) {
       .def("at", &Text::at, "call"_a)
       .def("transactions", &Text::transactions, "grouped"_a, "timed"_a, "initial"_a)
       .def("columns", &Text::columns, "keyed"_a, "primary"_a);
-  nb::class_<Sessions>(m, "Sessions", "Transactions by session, as Plume has them.")
+  nb::class_<Sessions>(m, "Sessions", "A scanned history file in Plume's format.")
       .def(nb::init<nb::object>(), "data"_a)
       .def("__len__", &Sessions::size)
       .def("lines", &Sessions::lines, "number"_a)

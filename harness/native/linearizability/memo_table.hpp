@@ -1,4 +1,4 @@
-// Answers to questions about two numbers, kept in a flat table.
+// A memoization table for a function of two integers, as an open-addressing hash table.
 #pragma once
 #include <cstdint>
 #include <vector>
@@ -8,19 +8,20 @@
 namespace harness {
 
 template <typename T>
-class Answers {
+class MemoTable {
  public:
-  // Returns the answer for (a, b), none of which is negative; asks for it the first time.
+  // Returns compute(a, b), which is called only the first time. Both arguments must be
+  // non-negative.
   template <typename Ask>
-  T get(int32_t a, int32_t b, const Ask& ask) {
+  T get(int32_t a, int32_t b, const Ask& compute) {
     uint64_t key = static_cast<uint64_t>(a) << 32 | static_cast<uint32_t>(b);
     if (!table_.empty())
-      if (const Slot& slot = table_[find(key)]; slot.key == key) return slot.answer;
-    T answer = ask(a, b);
+      if (const Slot& slot = table_[find(key)]; slot.key == key) return slot.value;
+    T value = compute(a, b);
     if (2 * size_ >= table_.size()) grow();
-    table_[find(key)] = {key, answer};
+    table_[find(key)] = {key, value};
     size_++;
-    return answer;
+    return value;
   }
 
   int64_t bytes() const { return static_cast<int64_t>(table_.capacity() * sizeof(Slot)); }
@@ -29,7 +30,7 @@ class Answers {
   static constexpr uint64_t FREE = UINT64_MAX;
   struct Slot {
     uint64_t key = FREE;
-    T answer{};
+    T value{};
   };
   std::vector<Slot> table_;
   size_t size_ = 0;

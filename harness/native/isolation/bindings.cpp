@@ -1,12 +1,12 @@
-// Python bindings of the levels of isolation.
-#include "isolation/transactions.hpp"
+// Python bindings of the isolation checker.
+#include "isolation/bindings.hpp"
 
 #include <nanobind/stl/optional.h>
 #include <nanobind/stl/string.h>
 #include <nanobind/stl/unique_ptr.h>
 #include <nanobind/stl/vector.h>
 
-#include "isolation/judge.hpp"
+#include "isolation/checker.hpp"
 #include "isolation/recorded_steps.hpp"
 
 namespace nb = nanobind;
@@ -29,8 +29,8 @@ constexpr const char* ANOMALIES[] = {"thin-air",
 constexpr const char* AXIOMS[] = {"monotonic-atomic-view", "strong-session-read-committed",
                                   "read-atomic", "causal"};
 
-// Reads transactions from Python objects: invocations with their completions, or what is known of
-// each transaction.
+// Reads transactions from Python objects: either invocation and completion pairs, or already parsed
+// transactions.
 class ObjectReader {
  public:
   ObjectReader(bool grouped, nb::object initial, nb::object freeze)
@@ -38,34 +38,34 @@ class ObjectReader {
     initial_ = initial.is_none() ? NIL : token(initial);
   }
 
-  // `whole`: keys that hold lists as one value.
+  // `whole`: keys whose lists are opaque register values.
   Steps read(nb::sequence all, const std::set<int32_t>& whole) {
     try {
       return read_all(all, whole);
-    } catch (const Unordered&) {
+    } catch (const NeedsRanking&) {
       rank(all);
       return read_all(all, whole);
     }
   }
 
  private:
-  // Ranges need tokens in the order of their numbers, which those of fractions and of very large
-  // numbers do not have, unless all numbers are ranked.
-  struct Unordered {};
-  bool has_ranges_ = false, has_others_ = false;  // others: such numbers
+  // Range queries need tokens that are ordered like their numbers. Fractions and very large numbers
+  // get such tokens only if all numbers are ranked first, so this exception restarts the reading.
+  struct NeedsRanking {};
+  bool has_ranges_ = false, has_inexact_numbers_ = false;  // inexact: fractions, huge numbers
   bool is_ranked_ = false;
-  nb::dict ranks_;  // the token of each number, if they are ranked
+  nb::dict ranks_;  // the token of each number, once ranked
 
   bool grouped_;
   nb::object freeze_;
   Token initial_;
-  Numbers sessions_;
-  nb::dict others_;  // numbers of the values that are no small integers
+  TokenIds sessions_;
+  nb::dict others_;  // the tokens of values that are not small integers
   std::vector<Token> list_;
   nb::object process_ = name("process"), invoke_ = name("invoke"), done_ = name("done"),
              value_ = name("value"), index_ = name("index"), type_ = name("type");
 
-  // Only an attribute whose name is interned is found in the cache of its type.
+  // Interns an attribute name, because CPython's type attribute cache only serves interned names.
   static nb::object name(const char* text) {
     nb::object found = nb::steal(PyUnicode_InternFromString(text));
     if (!found) nb::raise_python_error();
@@ -83,7 +83,7 @@ class ObjectReader {
     return found.take();
   }
 
-  // Whether a value has a place among the numbers: a Decimal has, too, but nan has none.
+  // Returns whether a value is ordered among the numbers. A Decimal is, and NaN is not.
   static bool is_number(nb::handle value) {
     return !PyBool_Check(value.ptr()) && PyNumber_Check(value.ptr()) && value.equal(value);
   }
@@ -108,7 +108,7 @@ class ObjectReader {
     is_ranked_ = true;
   }
 
-  // Add all numbers in a value.
+  // Adds all numbers nested in `value` to `found`.
   static void gather(nb::handle value, nb::dict& found) {
     if (PyDict_Check(value.ptr())) return gather(nb::borrow<nb::dict>(value).values(), found);
     if (is_list(value))
@@ -118,17 +118,17 @@ class ObjectReader {
   }
 
   void check_order() const {
-    if (has_ranges_ && has_others_ && !is_ranked_) throw Unordered();
+    if (has_ranges_ && has_inexact_numbers_ && !is_ranked_) throw NeedsRanking();
   }
 
   // Values that are equal in Python have the same token.
   Token token(nb::handle value) {
     if (PyLong_CheckExact(value.ptr()) && !is_ranked_)
-      if (Token number = natural(value); number >= 0) return 2 * number;
-    return value.is_none() ? NIL : unusual(value);
+      if (Token number = small_integer(value); number >= 0) return 2 * number;
+    return value.is_none() ? NIL : slow_token(value);
   }
 
-  Token unusual(nb::handle value) {
+  Token slow_token(nb::handle value) {
     if (is_ranked_) return ranked(value);
     if (PyFloat_Check(value.ptr())) {
       double number = PyFloat_AS_DOUBLE(value.ptr());
@@ -139,15 +139,16 @@ class ObjectReader {
       long long number = PyLong_AsLongLongAndOverflow(value.ptr(), &overflow);
       if (!overflow && std::abs(number) < (1LL << 61)) return 2 * number;
     }
-    if (!has_others_ && is_number(value)) {
-      has_others_ = true;
+    if (!has_inexact_numbers_ && is_number(value)) {
+      has_inexact_numbers_ = true;
       check_order();
     }
-    return other(value);
+    return intern(value);
   }
 
-  // Return a small number that is not negative, without a call: lists have many. Else -1.
-  static Token natural(nb::handle value) {
+  // The fast path for list elements: reads a small integer without calling into CPython. The result
+  // is negative if the integer is negative or large.
+  static Token small_integer(nb::handle value) {
     auto* number = reinterpret_cast<PyLongObject*>(value.ptr());
 #if PY_VERSION_HEX >= 0x030C0000
     return PyUnstable_Long_IsCompact(number) ? PyUnstable_Long_CompactValue(number) : -1;
@@ -160,22 +161,22 @@ class ObjectReader {
     if (is_number(value))
       if (PyObject* known = PyDict_GetItemWithError(ranks_.ptr(), value.ptr()))
         return PyLong_AsLongLong(known);
-    return other(value);
+    return intern(value);
   }
 
-  Token other(nb::handle value) {
-    // Both are frozen to the same tuple.
+  Token intern(nb::handle value) {
+    // An empty list and an empty dict both freeze to the empty tuple.
     if ((is_list(value) || PyDict_Check(value.ptr())) && nb::len(value) == 0) return EMPTY;
     nb::object frozen = nb::isinstance<nb::str>(value) ? nb::borrow(value) : freeze_(value);
     if (PyObject* known = PyDict_GetItemWithError(others_.ptr(), frozen.ptr()))
       return PyLong_AsLongLong(known);
     if (PyErr_Occurred()) nb::raise_python_error();
-    Token made = 2 * static_cast<Token>(nb::len(others_)) + 1;
-    others_[frozen] = made;
-    return made;
+    Token id = 2 * static_cast<Token>(nb::len(others_)) + 1;
+    others_[frozen] = id;
+    return id;
   }
 
-  static bool is(nb::handle text, const char* what) {
+  static bool equals(nb::handle text, const char* what) {
     return PyUnicode_Check(text.ptr()) && PyUnicode_CompareWithASCIIString(text.ptr(), what) == 0;
   }
 
@@ -205,18 +206,18 @@ class ObjectReader {
     Token value() const { return reader.token(item(step, 2)); }
     void skip() const {}
     bool select(Select& found, bool known) const {
-      nb::handle asked = item(step, 1), rows = item(step, 2);
-      if (!PyDict_Check(asked.ptr())) return false;
-      for (auto [field, range] : nb::borrow<nb::dict>(asked)) {
-        if (!is(field, "keys") && !is(field, "values")) return false;
+      nb::handle query = item(step, 1), rows = item(step, 2);
+      if (!PyDict_Check(query.ptr())) return false;
+      for (auto [field, range] : nb::borrow<nb::dict>(query)) {
+        if (!equals(field, "keys") && !equals(field, "values")) return false;
         if (range.is_none()) continue;
         if (!ObjectReader::is_list(range) || nb::len(range) != 2) return false;
         reader.has_ranges_ = true;
         reader.check_order();
         nb::handle low = item(range, 0), high = item(range, 1);
         if (!is_bound(low) || !is_bound(high)) return false;
-        Range its{reader.token(low), reader.token(high)};
-        (is(field, "keys") ? found.keys : found.values) = its;
+        Range bounds{reader.token(low), reader.token(high)};
+        (equals(field, "keys") ? found.keys : found.values) = bounds;
       }
       if (!known) return true;
       if (!ObjectReader::is_list(rows)) return false;
@@ -229,11 +230,11 @@ class ObjectReader {
     }
     void list(Steps& steps, int32_t key) const {
       nb::handle seen = item(step, 2);
-      std::vector<Token>& its = reader.list_;
-      its.clear();
+      std::vector<Token>& elements = reader.list_;
+      elements.clear();
       for (Py_ssize_t i = 0; i < Py_SIZE(seen.ptr()); i++)
-        its.push_back(reader.token(item(seen, i)));
-      steps.add_list(key, its);
+        elements.push_back(reader.token(item(seen, i)));
+      steps.add_list(key, elements);
     }
   };
 
@@ -242,8 +243,8 @@ class ObjectReader {
     Outcome outcome = Outcome::unknown;
     if (!done.is_none()) {
       nb::object type = done.attr(type_);
-      if (is(type, "ok")) outcome = Outcome::committed;
-      if (is(type, "fail")) outcome = Outcome::aborted;
+      if (equals(type, "ok")) outcome = Outcome::committed;
+      if (equals(type, "fail")) outcome = Outcome::aborted;
     }
     bool ok = outcome == Outcome::committed;
     found.begin(sessions_.of(0, token(invoke.attr(process_))),
@@ -273,11 +274,11 @@ class ObjectReader {
     read_steps(found, nb::len(recorded) ? recorded : transaction.attr("steps"), 0);
   }
 
-  void read_steps(RecordedSteps& found, nb::handle its, Token group) {
-    if (nb::cast<bool>(nb::bool_(its))) {
-      found.check(is_list(its));
-      for (Py_ssize_t i = 0; i < Py_SIZE(its.ptr()); i++) {
-        nb::handle step = item(its, i);
+  void read_steps(RecordedSteps& found, nb::handle steps, Token group) {
+    if (nb::cast<bool>(nb::bool_(steps))) {
+      found.check(is_list(steps));
+      for (Py_ssize_t i = 0; i < Py_SIZE(steps.ptr()); i++) {
+        nb::handle step = item(steps, i);
         found.check(is_list(step) && Py_SIZE(step.ptr()) == 3);
         Source source{*this, step};
         found.add(source, group);
@@ -287,102 +288,104 @@ class ObjectReader {
   }
 };
 
-// Raise what a signal has asked for, from a thread that does not hold Python's lock.
+// Raises any pending signal as a Python exception. The caller does not hold the GIL.
 void poll() {
-  nb::gil_scoped_acquire python;
+  nb::gil_scoped_acquire gil;
   if (PyErr_CheckSignals() != 0) throw nb::python_error();
 }
 
 template <typename Work>
-auto released(Work work) {
-  nb::gil_scoped_release python;
+auto without_gil(Work work) {
+  nb::gil_scoped_release gil;
   return work();
 }
 
 }  // namespace
 
-void harness::bind_transactions(nb::module_& m) {
-  nb::class_<Judge>(m, "Transactions", "The transactions of a history, judged by level.")
+void harness::bind_isolation(nb::module_& m) {
+  nb::class_<IsolationChecker>(m, "Transactions", "Checks the isolation levels of a history.")
       .def(
           "__init__",
-          // `all`: pairs, or objects with the attributes of `observed.Transaction`.
-          [](Judge* self, nb::sequence all, bool grouped, bool timed, nb::object initial,
+          // `all`: operation pairs, or objects with the attributes of the Python class
+          // `Transaction`.
+          [](IsolationChecker* self, nb::sequence all, bool grouped, bool timed, nb::object initial,
              nb::object freeze) {
             ObjectReader reader(grouped, initial, freeze);
             auto read = [&](const std::set<int32_t>& whole) { return reader.read(all, whole); };
-            new (self)
-                Judge(read, timed,
-                      nb::isinstance<nb::tuple>(initial) || nb::isinstance<nb::list>(initial));
+            new (self) IsolationChecker(
+                read, timed,
+                nb::isinstance<nb::tuple>(initial) || nb::isinstance<nb::list>(initial));
           },
           "all"_a, "grouped"_a, "timed"_a, "initial"_a.none(), "freeze"_a)
-      .def_ro("malformed", &Judge::malformed)
-      .def("excerpt", &Judge::excerpt, "wanted"_a)
-      .def_prop_ro("is_open", &Judge::is_open)
-      .def("items", &Judge::items)
-      .def("sources", &Judge::sources, "wanted"_a)
-      .def("with_readers", &Judge::with_readers, "wanted"_a)
+      .def_ro("malformed", &IsolationChecker::malformed)
+      .def("excerpt", &IsolationChecker::excerpt, "wanted"_a)
+      .def_prop_ro("is_open", &IsolationChecker::is_open)
+      .def("items", &IsolationChecker::items)
+      .def("sources", &IsolationChecker::sources, "wanted"_a)
+      .def("with_readers", &IsolationChecker::with_readers, "wanted"_a)
       .def("counts",
-           [](const Judge& self) {
-             Judge::Counts its = self.counts();
-             return nb::make_tuple(its.transactions, its.committed, its.sessions, its.reads);
+           [](const IsolationChecker& self) {
+             IsolationChecker::Counts counts = self.counts();
+             return nb::make_tuple(counts.transactions, counts.committed, counts.sessions,
+                                   counts.reads);
            })
       .def("anomalies",
-           [](const Judge& self) {
+           [](const IsolationChecker& self) {
              nb::dict found;
              for (size_t i = 0; i < self.anomalies().size(); i++)
                if (!self.anomalies()[i].empty()) found[ANOMALIES[i]] = self.anomalies()[i];
              return found;
            })
       .def("serial",
-           [](Judge& self) {
-             Judge::Executed its = released([&] { return self.serial(); });
-             return nb::make_tuple(its.is_whole, its.keeps_time, its.keeps_keys);
+           [](IsolationChecker& self) {
+             IsolationChecker::SerialResult result = without_gil([&] { return self.serial(); });
+             return nb::make_tuple(result.is_complete, result.keeps_time, result.keeps_keys);
            })
       .def("nearly",
-           [](const Judge& self) {
-             if (!self.nearly) return nb::make_tuple(false, false, false);
-             const Nearly& its = *self.nearly;
-             return nb::make_tuple(its.has_snapshots(true), its.has_snapshots(false),
-                                   its.is_causal());
+           [](const IsolationChecker& self) {
+             if (!self.almost_serial) return nb::make_tuple(false, false, false);
+             const AlmostSerial& execution = *self.almost_serial;
+             return nb::make_tuple(execution.has_snapshots(true), execution.has_snapshots(false),
+                                   execution.is_causal());
            })
       .def("suspects",
-           [](const Judge& self) {
-             return self.nearly ? self.nearly->suspects() : std::vector<int32_t>();
+           [](const IsolationChecker& self) {
+             return self.almost_serial ? self.almost_serial->suspects() : std::vector<int32_t>();
            })
       .def(
           "cycle",
-          [](const Judge& self, uint8_t kinds, bool snapshots) {
-            return released([&] { return self.cycle(kinds, snapshots); });
+          [](const IsolationChecker& self, uint8_t kinds, bool snapshots) {
+            return without_gil([&] { return self.cycle(kinds, snapshots); });
           },
           "kinds"_a, "snapshots"_a)
       .def(
           "pair",
-          [](const Judge& self, uint8_t kinds, bool snapshots) {
-            return released([&] { return self.pair(kinds, snapshots); });
+          [](const IsolationChecker& self, uint8_t kinds, bool snapshots) {
+            return without_gil([&] { return self.pair(kinds, snapshots); });
           },
           "kinds"_a, "snapshots"_a)
       .def(
           "mostly_in_time",
-          [](const Judge& self, uint8_t kinds, bool snapshots, int64_t work) {
+          [](const IsolationChecker& self, uint8_t kinds, bool snapshots, int64_t work) {
             auto found =
-                released([&] { return self.mostly_in_time(kinds, snapshots, work, poll); });
+                without_gil([&] { return self.mostly_in_time(kinds, snapshots, work, poll); });
             return nb::make_tuple(found.exists, found.contradiction);
           },
           "kinds"_a, "snapshots"_a, "work"_a)
       .def(
           "execution",
-          [](const Judge& self, uint8_t kinds, bool snapshots, int64_t work) {
-            auto found = released([&] { return self.execution(kinds, snapshots, work, poll); });
+          [](const IsolationChecker& self, uint8_t kinds, bool snapshots, int64_t work) {
+            auto found = without_gil([&] { return self.execution(kinds, snapshots, work, poll); });
             return nb::make_tuple(found.exists, found.contradiction, found.undecided);
           },
           "kinds"_a, "snapshots"_a, "work"_a)
       .def(
           "contradiction",
-          [](const Judge& self, const std::string& level) {
+          [](const IsolationChecker& self, const std::string& level) {
             auto at = std::find(std::begin(AXIOMS), std::end(AXIOMS), level);
             if (at == std::end(AXIOMS)) throw std::invalid_argument("no level with axioms");
-            auto its = static_cast<Level>(at - std::begin(AXIOMS));
-            return released([&] { return self.contradiction(its); });
+            auto parsed = static_cast<Level>(at - std::begin(AXIOMS));
+            return without_gil([&] { return self.contradiction(parsed); });
           },
           "level"_a);
 }

@@ -4,6 +4,6 @@
 
 namespace harness {
 
-void bind_scanned(nanobind::module_& m);
+void bind_isolation(nanobind::module_& m);
 
 }  // namespace harness

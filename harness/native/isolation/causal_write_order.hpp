@@ -1,15 +1,16 @@
-// Which versions have to be earlier than those that were read, if a transaction sees all that
-// causally precedes it.
+// Infers the write order that causal consistency implies: every version in a reader's causal past
+// must be no later than the version that it read.
 //
-// A vector clock says which transactions of each session precede one. A writer that precedes the
-// one that was read from is earlier already. So only those count that the reader's clock has and
-// the source's lacks, and of each session the last one. AWDIT (Moldrup & Pavlogiannis 2025) takes
-// the last one of every session, and keeps all clocks; here a clock is dropped after its last
-// reader. Where too many wait for theirs, the oldest are dropped: their readers name more writers
-// than they need to.
+// A vector clock records which transactions of each session precede a transaction. A writer that
+// precedes the source (the transaction that was read from) is already ordered. So only the writers
+// in the reader's clock but not in the source's matter, and only the last one per session.
 //
-// Rejected: to guess an order and add only what contradicts it. That finds fewer pairs, but needs
-// all clocks again for each better guess, and more guesses the longer a history is.
+// AWDIT (Moldrup & Pavlogiannis 2025) takes the last writer of every session and retains all
+// clocks. Here a clock is freed after its last reader. If too many clocks are waiting for readers,
+// the oldest are evicted, which only makes their readers report redundant writers.
+//
+// The alternative of guessing an order and adding only the edges that contradict it finds fewer
+// pairs. But it recomputes all clocks for each guess, and longer histories need more guesses.
 #pragma once
 #include <deque>
 #include <utility>
@@ -18,7 +19,8 @@
 
 namespace harness::transactions {
 
-// One of unknown outcome precedes no other of its session, so it is a session of its own.
+// Session ids for causal order. A transaction of unknown outcome precedes no other transaction of
+// its session, so it gets a session of its own.
 struct CausalSessions {
   std::vector<int32_t> of;  // by transaction
   int32_t count = 0;
@@ -30,11 +32,12 @@ struct CausalSessions {
   }
 };
 
-class Preceding {
+class CausalWriteOrder {
  public:
-  // `graph`: transactions, then points; its edges of the kinds `causes` say what precedes what.
-  Preceding(const Steps& steps, const Versions& versions, const CausalSessions& sessions,
-            const Digraph& graph, uint8_t causes)
+  // `graph` has the transactions first, then junctions. Its edges of the kinds in `causes` define
+  // causal order.
+  CausalWriteOrder(const Steps& steps, const Versions& versions, const CausalSessions& sessions,
+                   const Digraph& graph, uint8_t causes)
       : steps_(steps),
         versions_(versions),
         sessions_(sessions),
@@ -44,8 +47,8 @@ class Preceding {
     sort_writes(stamp());
   }
 
-  // Call `visit(reader, step, version)` for versions that a read sees and its source does not.
-  // `order`: a topological one of the graph.
+  // Calls `visit(reader, step, version)` for the versions that are visible to a read but not to its
+  // source. `order` is a topological order of the graph.
   template <typename Visit>
   void each(std::span<const int32_t> order, Visit visit) {
     for (int32_t node : order) {
@@ -54,7 +57,7 @@ class Preceding {
         versions_.each_read(node, [&](uint32_t step) {
           int32_t seen = versions_.version[step];
           const int32_t* source = seen == INITIAL ? nullptr : clocks_[versions_.writer[seen]];
-          each_between(steps_.key[step], source ? source : none_.data(), clock,
+          each_between(steps_.key[step], source ? source : empty_clock_.data(), clock,
                        [&](int32_t version) { visit(node, step, version); });
           if (source) release(versions_.writer[seen]);
         });
@@ -65,14 +68,14 @@ class Preceding {
         if (kinds & WR) clock[sessions_.count]++;
       });
       release(node);
-      if (clocks_[node]) keep(node);
+      if (clocks_[node]) retain(node);
     }
   }
 
  private:
-  static constexpr size_t SCANNED = 4;  // versions for each session; among more it is searched
+  static constexpr size_t MAX_SCAN_PER_SESSION = 4;  // versions; beyond this, use binary search
 
-  static constexpr size_t KEPT_MAX = 1 << 23;  // numbers in clocks that wait for readers
+  static constexpr size_t MAX_RETAINED_ENTRIES = 1 << 23;  // over all clocks that await readers
 
   struct Write {
     int32_t session, stamp, version;
@@ -83,24 +86,24 @@ class Preceding {
   const CausalSessions& sessions_;
   const Digraph& graph_;
   uint8_t causes_;
-  // Transactions are stamped with rising numbers, session after session. A clock has the last stamp
-  // that it has seen of each session, and behind them the number of those who need it.
+  // Transactions get increasing stamps, one session after another. A clock holds the last stamp
+  // seen from each session, followed by a reference count.
   std::vector<int32_t> stamp_;
-  std::vector<int32_t> none_;  // the clock that has seen nothing
-  std::vector<Write> writes_;  // the last ones of transactions, of each key by their stamps
-  std::vector<uint32_t> end_;  // by key; they begin at `versions_.first`
+  std::vector<int32_t> empty_clock_;
+  std::vector<Write> writes_;  // each transaction's final writes, sorted by key, then stamp
+  std::vector<uint32_t> end_;  // by key: the end of its writes, which begin at `versions_.first`
   std::vector<int32_t*> clocks_, free_;
-  std::deque<std::vector<int32_t>> made_;
-  std::deque<int32_t> kept_;  // the last writers whose clocks had to wait for readers
+  std::deque<std::vector<int32_t>> storage_;
+  std::deque<int32_t> retained_;  // writers whose clocks await readers, oldest first
 
-  // Return the transactions by their stamps.
+  // Assigns the stamps. Returns the transactions in stamp order.
   std::vector<int32_t> stamp() {
     std::vector<int32_t> next(sessions_.count + 1), found(steps_.size());
     for (int32_t session : sessions_.of) next[session + 1]++;
     for (int32_t session = 0; session < sessions_.count; session++)
       next[session + 1] += next[session];
-    none_ = next;
-    none_.back() = 1;  // its own node needs it
+    empty_clock_ = next;
+    empty_clock_.back() = 1;  // the reference held by the clock's own node
     stamp_.resize(steps_.size());
     for (int32_t t = 0; t < steps_.size(); t++) {
       stamp_[t] = ++next[sessions_.of[t]];
@@ -119,12 +122,12 @@ class Preceding {
       });
   }
 
-  // Call `visit` with each session's last version of a key that a later clock has seen, if an
-  // earlier one has not.
+  // Calls `visit` with each session's last version of `key` that the clock `later` has seen, unless
+  // the clock `earlier` has seen it too.
   template <typename Visit>
   void each_between(int32_t key, const int32_t* earlier, const int32_t* later, Visit visit) const {
     const Write *begin = writes_.data() + versions_.first[key], *end = writes_.data() + end_[key];
-    if (static_cast<size_t>(end - begin) <= SCANNED * sessions_.count) {
+    if (static_cast<size_t>(end - begin) <= MAX_SCAN_PER_SESSION * sessions_.count) {
       for (const Write* at = begin; at < end; at++) {
         int32_t low = earlier[at->session], high = later[at->session];
         bool is_between =
@@ -143,10 +146,10 @@ class Preceding {
   int32_t* clock_of(int32_t node) {
     int32_t*& clock = clocks_[node];
     if (clock) return clock;
-    if (free_.empty()) return clock = made_.emplace_back(none_).data();
+    if (free_.empty()) return clock = storage_.emplace_back(empty_clock_).data();
     clock = free_.back();
     free_.pop_back();
-    std::ranges::copy(none_, clock);
+    std::ranges::copy(empty_clock_, clock);
     return clock;
   }
 
@@ -161,11 +164,12 @@ class Preceding {
 
   void drop(int32_t node) { free_.push_back(std::exchange(clocks_[node], nullptr)); }
 
-  void keep(int32_t writer) {
-    kept_.push_back(writer);
-    while (!kept_.empty() && (!clocks_[kept_.front()] || kept_.size() * none_.size() > KEPT_MAX)) {
-      if (clocks_[kept_.front()]) drop(kept_.front());
-      kept_.pop_front();
+  void retain(int32_t writer) {
+    retained_.push_back(writer);
+    while (!retained_.empty() && (!clocks_[retained_.front()] ||
+                                  retained_.size() * empty_clock_.size() > MAX_RETAINED_ENTRIES)) {
+      if (clocks_[retained_.front()]) drop(retained_.front());
+      retained_.pop_front();
     }
   }
 };

@@ -4,6 +4,6 @@
 
 namespace harness {
 
-void bind_transactions(nanobind::module_& m);
+void bind_formats(nanobind::module_& m);
 
 }  // namespace harness

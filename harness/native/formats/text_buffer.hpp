@@ -1,5 +1,5 @@
-// A long text that is written in many small pieces. `std::string` would end it with a zero after
-// each, and call memcpy for a few characters.
+// An output buffer for many small appends. It is faster than `std::string`, which writes a
+// terminator after each append and calls memcpy even for a few bytes.
 #pragma once
 #include <cstdlib>
 #include <cstring>
@@ -9,27 +9,27 @@
 
 namespace harness {
 
-class Written {
+class TextBuffer {
  public:
-  static constexpr size_t SHORT = 16;  // characters that are copied at once
+  static constexpr size_t BLOCK_BYTES = 16;  // short pieces are copied as one fixed-size block
 
-  // `expected`: its length. Pages that are not used cost nothing.
-  explicit Written(size_t expected = 0) { grow(expected + SHORT); }
+  // `expected` is the estimated final size. Untouched pages cost no memory.
+  explicit TextBuffer(size_t expected = 0) { grow(expected + BLOCK_BYTES); }
 
   std::string_view text() const { return {begin_.get(), size_}; }
   size_t size() const { return size_; }
-  void cut(size_t size) { size_ = size; }
+  void truncate(size_t size) { size_ = size; }
 
   void add(char c) {
-    *room(1) = c;
+    *reserve(1) = c;
     size_++;
   }
 
-  // `readable`: so many characters may be read from the beginning of the piece on.
+  // `readable` is the number of bytes that may safely be read from the start of `piece`.
   void add(std::string_view piece, size_t readable = 0) {
-    char* at = room(piece.size() + SHORT);
-    if (piece.size() <= SHORT && readable >= SHORT)
-      std::memcpy(at, piece.data(), SHORT);
+    char* at = reserve(piece.size() + BLOCK_BYTES);
+    if (piece.size() <= BLOCK_BYTES && readable >= BLOCK_BYTES)
+      std::memcpy(at, piece.data(), BLOCK_BYTES);
     else
       std::memcpy(at, piece.data(), piece.size());
     size_ += piece.size();
@@ -42,7 +42,7 @@ class Written {
   std::unique_ptr<char, Free> begin_;
   size_t size_ = 0, capacity_ = 0;
 
-  char* room(size_t more) {
+  char* reserve(size_t more) {
     if (capacity_ - size_ < more) grow(size_ + size_ / 2 + more);
     return begin_.get() + size_;
   }

@@ -1,28 +1,29 @@
-// Which transactions have to be earlier than those that others read from, where all keys are
-// registers, or lists that nobody read.
+// Infers the write order that the levels up to read atomic imply, for histories whose keys are all
+// registers or lists that were never read.
 //
-// If a transaction reads a version, every other one of its key that is visible to it is earlier. Of
-// those that its session wrote the last one suffices, as the others precede it. So there are about
-// as many pairs as reads, and no order has to be guessed to find them (AWDIT, Moldrup &
-// Pavlogiannis 2025).
+// If a transaction reads a version, every other version of that key that is visible to the
+// transaction must be earlier. Of the versions written by its own session only the last matters,
+// because the others precede it. This yields about one constraint per read, without guessing an
+// order (AWDIT, Moldrup & Pavlogiannis 2025).
 #pragma once
 #include "isolation/versions.hpp"
 
 namespace harness::transactions {
 
-class Earlier {
+class RegisterWriteOrder {
  public:
-  // `atomic`: a transaction sees all that it reads from, and what its session wrote before. Else it
-  // sees only what it has read from until then.
-  Earlier(const Steps& steps, const Versions& versions, bool atomic)
+  // With `atomic`, the visible writes are those of every transaction that the reader reads from,
+  // and the earlier writes of its session. Otherwise they are only those of the transactions that
+  // it has read from so far.
+  RegisterWriteOrder(const Steps& steps, const Versions& versions, bool atomic)
       : steps_(steps), versions_(versions), atomic_(atomic) {}
 
-  // Call `visit(from, to, reader)` for each writer that has to precede another one, or INITIAL,
-  // because of what a transaction reads.
+  // Calls `visit(from, to, reader)` whenever the reads of `reader` force the writer `from` to
+  // precede `to`, which is a writer or INITIAL.
   template <typename Visit>
   void each(Visit visit) {
-    seen_.assign(steps_.keys(), {});
-    wrote_.assign(atomic_ ? steps_.keys() : 0, -1);
+    last_read_.assign(steps_.keys(), {});
+    last_writer_.assign(atomic_ ? steps_.keys() : 0, -1);
     for (int32_t t : by_session()) {
       if (!versions_.took_effect[t]) continue;
       if (atomic_) follow_session(t, visit);
@@ -30,23 +31,26 @@ class Earlier {
       uint32_t step = steps_.first[t + 1];
       for (auto [first, writer] : sources_) {
         for (uint32_t until = atomic_ ? steps_.first[t] : steps_.end_of(first); step > until;)
-          see(t, --step, visit);
+          visit_read(t, --step, visit);
         follow_source(t, step, writer, visit);
       }
     }
   }
 
  private:
-  struct Seen {
+  struct LastRead {
     int32_t reader = -1, version = INITIAL;
   };
 
   const Steps& steps_;
   const Versions& versions_;
   bool atomic_;
-  std::vector<Seen> seen_;      // by key: the last transaction that read it, and what it saw
-  std::vector<int32_t> wrote_;  // by key: the last one that did, of a session
-  // Whom a transaction reads from, and the first step that does. The last ones come first.
+  // By key: the last transaction to read it, and the version read.
+  std::vector<LastRead> last_read_;
+  // By key: the last writer, as the sessions are scanned in turn.
+  std::vector<int32_t> last_writer_;
+  // (first step that reads from it, writer) for each source of the current transaction, latest step
+  // first.
   std::vector<std::pair<uint32_t, int32_t>> sources_;
 
   std::vector<int32_t> by_session() const {
@@ -66,34 +70,37 @@ class Earlier {
   }
 
   bool reads(uint32_t step) const {
-    return !writes(step) && versions_.version[step] != NOTHING_NEW;
+    return !writes(step) && versions_.version[step] != NOT_EXTERNAL;
   }
 
   int32_t writer(int32_t version) const {
     return version == INITIAL ? INITIAL : versions_.writer[version];
   }
 
-  // Go back to a read. What it saw is earlier than what a later one did, if that differs.
+  // Handles one read while scanning a transaction backward. If a later read of the key saw a
+  // different writer, this read's writer must precede that one.
   template <typename Visit>
-  void see(int32_t t, uint32_t step, Visit visit) {
+  void visit_read(int32_t t, uint32_t step, Visit visit) {
     if (!reads(step)) return;
     int32_t version = versions_.version[step];
-    Seen& its = seen_[steps_.key[step]];
-    if (its.reader == t && version != INITIAL && writer(its.version) != writer(version))
-      visit(writer(version), writer(its.version), t);
-    its = {t, version};
+    LastRead& later_read = last_read_[steps_.key[step]];
+    if (later_read.reader == t && version != INITIAL &&
+        writer(later_read.version) != writer(version))
+      visit(writer(version), writer(later_read.version), t);
+    later_read = {t, version};
   }
 
   template <typename Visit>
   void follow_session(int32_t t, Visit visit) {
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++) {
-      int32_t before = wrote_[steps_.key[step]];
+      int32_t before = last_writer_[steps_.key[step]];
       if (!reads(step) || before < 0 || steps_.session[before] != steps_.session[t]) continue;
-      if (int32_t its = writer(versions_.version[step]); its != before) visit(before, its, t);
+      if (int32_t read_from = writer(versions_.version[step]); read_from != before)
+        visit(before, read_from, t);
     }
     if (!steps_.has_ended(t)) return;
     for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
-      if (writes(step)) wrote_[steps_.key[step]] = t;
+      if (writes(step)) last_writer_[steps_.key[step]] = t;
   }
 
   void find_sources(int32_t t) {
@@ -111,18 +118,18 @@ class Earlier {
     std::sort(sources_.begin(), sources_.end(), std::greater<>());
   }
 
-  // Where a transaction has read from another one, it sees all that this one wrote in its steps
-  // from `first` on. The shorter of them is gone through.
+  // Handles a transaction `source` that `t` has read from: all of its writes are visible to the
+  // steps of `t` from `first` on. Iterates over whichever of the two has fewer steps.
   template <typename Visit>
   void follow_source(int32_t t, uint32_t first, int32_t source, Visit visit) const {
     auto compare = [&](int32_t version) {
-      if (int32_t its = writer(version); its != source) visit(source, its, t);
+      if (int32_t read_from = writer(version); read_from != source) visit(source, read_from, t);
     };
     uint32_t begin = steps_.first[source], end = steps_.first[source + 1];
     if (end - begin <= steps_.first[t + 1] - first) {
       for (uint32_t step = begin; step < end; step++)
-        if (const Seen& its = seen_[steps_.key[step]]; writes(step) && its.reader == t)
-          compare(its.version);
+        if (const LastRead& read = last_read_[steps_.key[step]]; writes(step) && read.reader == t)
+          compare(read.version);
     } else {
       for (uint32_t step = first; step < steps_.first[t + 1]; step++) {
         if (!reads(step)) continue;

@@ -1,5 +1,5 @@
-// From columns of values to the input of the core: distinct operations (letters), or the states
-// that each operation requires and installs.
+// Encodes columns of recorded values as input for the search: either as distinct operations, or,
+// for registers, directly as the states that each operation requires and installs.
 #pragma once
 #include <optional>
 
@@ -7,21 +7,22 @@
 
 namespace harness {
 
+// By row: the function `f`, and the shape and up to three interned parts of the operation's value.
 struct Values {
   std::span<const int32_t> f, shape, a, b, c;
-  std::span<const int64_t> ret;  // INT64_MAX: of unknown outcome
+  std::span<const int64_t> ret;  // INT64_MAX for an unknown outcome
 };
 
-struct Distinct {
-  std::vector<int32_t> letter, first_row;  // by row; by letter
+struct DistinctOps {
+  std::vector<int32_t> distinct_op, first_row;  // the id of each row; the first row with each id
 };
 
-// Rows that differ only in time and key have the same letter.
-inline Distinct distinct(const Values& v) {
+// Numbers the distinct operations. Rows that differ only in time and key get the same id.
+inline DistinctOps distinct(const Values& v) {
   size_t n = v.f.size(), size = 16;
   while (size < 2 * n) size *= 2;
-  Distinct found;
-  found.letter.resize(n);
+  DistinctOps found;
+  found.distinct_op.resize(n);
   std::vector<int32_t> table(size, -1);
   auto same = [&](size_t i, size_t j) {
     return v.f[i] == v.f[j] && v.shape[i] == v.shape[j] && v.a[i] == v.a[j] && v.b[i] == v.b[j] &&
@@ -37,10 +38,10 @@ inline Distinct distinct(const Values& v) {
       if (other >= 0 && !same(i, static_cast<size_t>(other))) continue;
       if (other < 0) {
         table[at] = other = static_cast<int32_t>(i);
-        found.letter[i] = static_cast<int32_t>(found.first_row.size());
+        found.distinct_op[i] = static_cast<int32_t>(found.first_row.size());
         found.first_row.push_back(other);
       } else {
-        found.letter[i] = found.letter[static_cast<size_t>(other)];
+        found.distinct_op[i] = found.distinct_op[static_cast<size_t>(other)];
       }
       break;
     }
@@ -48,27 +49,29 @@ inline Distinct distinct(const Values& v) {
   return found;
 }
 
-struct Joined {
+struct Transitions {
   std::vector<int32_t> requires_, installs;  // by row
 };
 
 enum Role : int32_t { READ, WRITE, CAS };
 
-// Registers: states are the values themselves. A `cas` is (old, new), or (old, new, seen) if it is
-// known what it saw; `seen` is `differed` if all that is known is that it was not old. Returns
-// nullopt if a value has another shape.
-inline std::optional<Joined> registers(const Values& v, std::span<const int32_t> roles,
-                                       int32_t differed) {
+// Encodes register operations, whose states are the values themselves. Returns nullopt if a value
+// has an unexpected shape.
+//
+// The value of a `cas` is (old, new), or (old, new, seen) if the value that it saw is known. `seen`
+// equals `differed` if the only thing known is that the value was not `old`.
+inline std::optional<Transitions> registers(const Values& v, std::span<const int32_t> roles,
+                                            int32_t differed) {
   size_t n = v.f.size();
-  Joined joined;
-  joined.requires_.resize(n);
-  joined.installs.resize(n);
+  Transitions transitions;
+  transitions.requires_.resize(n);
+  transitions.installs.resize(n);
   for (size_t i = 0; i < n; i++) {
     int32_t role = roles[v.f[i]], shape = v.shape[i];
     if (role == CAS ? shape != 2 && shape != 3 : shape != 0) return {};
     bool known = v.ret[i] != INT64_MAX;
-    int32_t& requires_ = joined.requires_[i];
-    int32_t& installs = joined.installs[i];
+    int32_t& requires_ = transitions.requires_[i];
+    int32_t& installs = transitions.installs[i];
     if (role == READ) {
       requires_ = known ? v.a[i] : ANY;
       installs = KEEP;
@@ -83,7 +86,7 @@ inline std::optional<Joined> registers(const Values& v, std::span<const int32_t>
       installs = KEEP;
     }
   }
-  return joined;
+  return transitions;
 }
 
 }  // namespace harness

@@ -1,0 +1,127 @@
+// Checks an axiomatic level when some reads are ambiguous: they found nothing, and may have seen
+// any of several versions.
+//
+// The level holds if it holds for some assignment of versions to these reads. The backtracking
+// search first tries a guess, taken from a greedy execution that explains most reads. If the guess
+// fails, the search picks an ambiguous read from the counterexample and branches on its candidates.
+// The level is violated if every branch fails.
+#pragma once
+#include <set>
+
+#include "isolation/serial.hpp"
+
+namespace harness::transactions {
+
+class AmbiguousReadSearch {
+ public:
+  // Returns the transactions that violate the level, or an empty vector if it holds.
+  using Check = std::function<std::vector<int32_t>(const Versions&)>;
+
+  AmbiguousReadSearch(const Steps& steps, const Versions& versions, bool timed, Check check)
+      : steps_(steps),
+        versions_(versions),
+        assigned_(versions),
+        check_(std::move(check)),
+        checks_left_(1 + MAX_CHECKED_STEPS / (1 + steps.what.size())) {
+    guess(timed);
+  }
+
+  // Returns transactions that violate the level under every assignment, an empty vector if the
+  // level holds, or nullopt if the budget ran out.
+  std::optional<std::vector<int32_t>> contradiction() {
+    if (!is_refuted())
+      return checks_left_ < 0 ? std::nullopt : std::optional(std::vector<int32_t>());
+    return std::vector<int32_t>(counterexample_.begin(), counterexample_.end());
+  }
+
+ private:
+  static constexpr int64_t MAX_CHECKED_STEPS = 2'000'000;  // summed over all checks
+
+  const Steps& steps_;
+  const Versions& versions_;
+  Versions assigned_;           // `versions_` with the current partial assignment
+  std::vector<int32_t> guess_;  // by ambiguous read
+  std::vector<uint8_t> is_assigned_ = std::vector<uint8_t>(versions_.ambiguous_reads.size());
+  Check check_;
+  int64_t checks_left_;
+  std::set<int32_t> counterexample_;
+
+  void guess(bool timed) {
+    guess_.assign(versions_.ambiguous_reads.size(), INITIAL);
+    std::vector<std::vector<int32_t>> written(steps_.keys());
+    SerialScheduler serial(steps_, versions_, timed, true);
+    for (int32_t t : serial.order()) {
+      versions_.each_ambiguous_read(t, [&](uint32_t step) {
+        auto& history = written[steps_.key[step]];
+        auto at = std::find_if(history.rbegin(), history.rend(), [&](int32_t version) {
+          return versions_.may_have_read(step, version);
+        });
+        if (at != history.rend()) guess_[index_of(step)] = *at;
+      });
+      for (uint32_t step = steps_.first[t]; step < steps_.first[t + 1]; step++)
+        if (steps_.what[step] == Step::write && versions_.last[versions_.version[step]])
+          written[steps_.key[step]].push_back(versions_.version[step]);
+    }
+  }
+
+  size_t index_of(uint32_t step) const {
+    return std::lower_bound(versions_.ambiguous_reads.begin(), versions_.ambiguous_reads.end(),
+                            step) -
+           versions_.ambiguous_reads.begin();
+  }
+
+  // Returns whether every completion of the current partial assignment violates the level.
+  bool is_refuted() {
+    if (--checks_left_ < 0) return false;
+    std::vector<int32_t> found = check_(assigned_);
+    if (!found.empty()) {
+      counterexample_.insert(found.begin(), found.end());
+      return true;
+    }
+    found = check_guess();
+    if (found.empty()) return false;
+    size_t which = pick_read(found);
+    uint32_t step = versions_.ambiguous_reads[which];
+    int32_t reader = reader_of(step);
+    std::vector<int32_t> candidates{INITIAL};
+    versions_.each_candidate(reader, step, [&](int32_t each) { candidates.push_back(each); });
+    is_assigned_[which] = 1;
+    counterexample_.insert(reader);
+    for (int32_t each : candidates) {
+      assigned_.version[step] = each;
+      if (!is_refuted()) return false;
+      if (each != INITIAL) counterexample_.insert(versions_.writer[each]);
+    }
+    assigned_.version[step] = NOT_EXTERNAL;
+    is_assigned_[which] = 0;
+    return true;
+  }
+
+  std::vector<int32_t> check_guess() {
+    for (size_t i = 0; i < guess_.size(); i++)
+      if (!is_assigned_[i]) assigned_.version[versions_.ambiguous_reads[i]] = guess_[i];
+    std::vector<int32_t> found = check_(assigned_);
+    for (size_t i = 0; i < guess_.size(); i++)
+      if (!is_assigned_[i]) assigned_.version[versions_.ambiguous_reads[i]] = NOT_EXTERNAL;
+    return found;
+  }
+
+  // Returns an unassigned read, preferably of the transactions in the counterexample `found`.
+  size_t pick_read(const std::vector<int32_t>& found) const {
+    for (int32_t t : found) {
+      size_t at = versions_.ambiguous_reads.size();
+      versions_.each_ambiguous_read(t, [&](uint32_t step) {
+        if (!is_assigned_[index_of(step)]) at = index_of(step);
+      });
+      if (at < versions_.ambiguous_reads.size()) return at;
+    }
+    return std::find(is_assigned_.begin(), is_assigned_.end(), 0) - is_assigned_.begin();
+  }
+
+  int32_t reader_of(uint32_t step) const {
+    return static_cast<int32_t>(std::upper_bound(steps_.first.begin(), steps_.first.end(), step) -
+                                steps_.first.begin() - 1);
+  }
+};
+
+}  // namespace harness::transactions

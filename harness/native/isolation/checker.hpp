@@ -1,0 +1,217 @@
+// The entry point of the isolation checks, which Python sees as `_core.Transactions`.
+//
+// The Python checker chooses among these methods:
+// - `anomalies`: anomalies that no transaction order can explain (versions.hpp).
+// - `serial`: a greedy search for a serial execution (serial.hpp, almost_serial.hpp).
+// - `pair`, `cycle`: small counterexamples in the dependency graph (pairs.hpp, cycles.hpp).
+// - `contradiction`: the levels up to causal consistency (visibility.hpp).
+// - `execution`: the exact search for serializability and snapshot isolation (executions.hpp).
+#pragma once
+#include <memory>
+#include <optional>
+#include <set>
+
+#include "isolation/almost_serial.hpp"
+#include "isolation/ambiguous_reads.hpp"
+#include "isolation/excerpt.hpp"
+#include "isolation/executions.hpp"
+#include "isolation/pairs.hpp"
+#include "isolation/visibility.hpp"
+
+namespace harness::transactions {
+
+class IsolationChecker {
+ public:
+  // - `read(whole)` returns the steps, treating the lists of the keys in `whole` as opaque register
+  //   values.
+  // - `timed`: whether positions in the history reflect real time.
+  // - `lists_are_values`: see `Steps::finish`.
+  template <typename Read>
+  IsolationChecker(Read read, bool timed, bool lists_are_values = false) : timed_(timed) {
+    try {
+      std::set<int32_t> whole;
+      steps_ = read(whole);
+      for (int32_t key : steps_.finish(lists_are_values)) whole.insert(key);
+      if (!whole.empty()) {
+        steps_ = read(whole);
+        steps_.finish(false);
+      }
+      versions_ = std::make_unique<Versions>(steps_);
+    } catch (const Malformed& e) {
+      malformed = e.transactions;
+    }
+  }
+
+  IsolationChecker(Steps steps, bool timed)
+      : timed_(timed), steps_(std::move(steps)), versions_(std::make_unique<Versions>(steps_)) {}
+
+  // Transactions that make the history unusable; if any, nothing can be checked.
+  std::vector<int32_t> malformed;
+
+  const auto& anomalies() const { return versions_->anomalies; }
+
+  // Returns a checker for the `wanted` transactions and the writers of what they read.
+  std::unique_ptr<IsolationChecker> excerpt(const std::vector<int32_t>& wanted) const {
+    return std::make_unique<IsolationChecker>(Excerpt(steps_, *versions_, wanted).steps(), timed_);
+  }
+  // Returns whether any read is ambiguous, that is, may have seen one of several versions.
+  bool is_open() const { return !versions_->ambiguous_reads.empty(); }
+
+  // Returns a checker that ignores the keys that range queries did not return, or null if there are
+  // no range queries.
+  std::unique_ptr<IsolationChecker> items() const {
+    if (steps_.ranges.empty()) return nullptr;
+    return std::make_unique<IsolationChecker>(Excerpt::items(steps_), timed_);
+  }
+  std::vector<int32_t> sources(const std::vector<int32_t>& wanted) const {
+    return Excerpt(steps_, *versions_, wanted).sources();
+  }
+  std::vector<int32_t> with_readers(const std::vector<int32_t>& wanted) const {
+    return Excerpt(steps_, *versions_, wanted).with_readers();
+  }
+
+  struct Counts {
+    size_t transactions = 0, committed = 0, sessions = 0,
+           reads = 0;  // counts only reads whose writer is known
+  };
+  Counts counts() const {
+    Counts found;
+    std::vector<uint8_t> seen;
+    for (int32_t t = 0; t < steps_.size(); t++) {
+      found.committed += steps_.outcome[t] == Outcome::committed;
+      if (!versions_->took_effect[t]) continue;
+      found.transactions++;
+      size_t session = steps_.session[t];
+      if (session >= seen.size()) seen.resize(session + 1);
+      found.sessions += !std::exchange(seen[session], 1);
+    }
+    for (size_t step = 0; step < steps_.what.size(); step++)
+      found.reads += (steps_.what[step] == Step::read || steps_.what[step] == Step::list) &&
+                     versions_->version[step] != NOT_EXTERNAL;
+    return found;
+  }
+
+  // Whether a serial execution was found, and whether it respects real time globally and per key.
+  struct SerialResult {
+    bool is_complete, keeps_time, keeps_keys;
+  };
+  SerialResult serial() {
+    SerialScheduler found(steps_, *versions_, timed_,
+                          timed_);  // forcing is of little use without real time
+    bool whole = found.is_complete(), time = whole && found.respects_time();
+    if (timed_ && !whole) {
+      auto retain = [&](SerialScheduler execution) {
+        bool keeps_time = execution.respects_time();
+        almost_serial =
+            std::make_unique<AlmostSerial>(steps_, *versions_, execution.take_order(), keeps_time);
+      };
+      found.respects_time() ? retain(std::move(found))
+                            : retain(SerialScheduler(steps_, *versions_, true, true, true));
+    }
+    bool keys = time || (whole && timed_ && !is_open() &&
+                         keeps_key_times(steps_, *versions_, found.order()));
+    return {whole, time, keys};
+  }
+
+  // Set by `serial` if a timed history has no complete greedy execution.
+  std::unique_ptr<AlmostSerial> almost_serial;
+
+  // Returns a dependency cycle over edges of the given `kinds`, or an empty vector. With
+  // `snapshots`, only cycles without two adjacent rw edges count.
+  std::vector<int32_t> cycle(uint8_t kinds, bool snapshots) const {
+    Dependencies dependencies(steps_, *versions_, kinds);
+    Digraph graph(dependencies.nodes, dependencies.edges);
+    if (static_cast<int32_t>(graph.sorted(kinds).size()) == graph.size()) return {};
+    if (!snapshots) return without_junctions(ShortCycle(graph, steps_.size()).find(kinds));
+    std::vector<Edge> edges = ExecutionSearch::split(dependencies.edges, steps_.size());
+    Digraph split_graph(2 * dependencies.nodes, edges);
+    std::vector<int32_t> found = ShortCycle(split_graph, 2 * steps_.size()).find(ANY_KIND);
+    for (int32_t& node : found) node /= 2;
+    return without_junctions(found);
+  }
+
+  // Returns two transactions that may form an anomaly, or an empty vector. See `Pairs`.
+  std::vector<int32_t> pair(uint8_t kinds, bool snapshots) const {
+    return Pairs(steps_, *versions_, kinds, snapshots).find();
+  }
+
+  struct Execution {
+    std::optional<bool> exists;          // nullopt if undecided
+    std::vector<int32_t> contradiction;  // transactions that have no valid execution
+    size_t undecided = 0;                // transaction pairs whose order is still open
+    int64_t work = 0;                    // the work spent
+  };
+  Execution execution(uint8_t kinds, bool snapshots, int64_t work,
+                      const Interrupt& interrupt) const {
+    Execution result;
+    result.contradiction = cycle(kinds, snapshots);
+    result.exists = false;
+    result.work = static_cast<int64_t>(steps_.what.size());
+    if (!result.contradiction.empty()) return result;
+    ExecutionSearch executions(steps_, *versions_, kinds, snapshots, timed_);
+    auto found = executions.find(work, result.contradiction, interrupt);
+    result.work += executions.work();
+    if (found == ExecutionSearch::Result::undecided) {
+      result.exists = std::nullopt;
+      result.undecided = executions.undecided();
+    } else {
+      result.exists = found == ExecutionSearch::Result::exists;
+    }
+    return result;
+  }
+
+  // Searches for an execution that respects the real-time edges in `kinds`, but drops the real-time
+  // constraints of transactions that contradict them. Any contradiction that remains is independent
+  // of time.
+  Execution mostly_in_time(uint8_t kinds, bool snapshots, int64_t work,
+                           const Interrupt& interrupt) const {
+    IsolationChecker relaxed(steps_, timed_);
+    while (work > 0) {
+      Execution found = relaxed.execution(kinds, snapshots, work, interrupt);
+      if (found.exists.value_or(true) || !relaxed.relax_times(found.contradiction, kinds))
+        return found;
+      work -= found.work;
+    }
+    return {};
+  }
+
+  // Returns the transactions that violate an axiomatic level, or an empty vector if the level
+  // holds. Returns nullopt if ambiguous reads leave it undecided.
+  std::optional<std::vector<int32_t>> contradiction(Level level) const {
+    auto check = [&](const Versions& versions) {
+      return without_junctions(VisibilityChecker(steps_, versions).contradiction(level));
+    };
+    if (versions_->ambiguous_reads.empty()) return check(*versions_);
+    return AmbiguousReadSearch(steps_, *versions_, timed_, check).contradiction();
+  }
+
+ private:
+  bool timed_;
+  Steps steps_;
+  std::unique_ptr<Versions> versions_;  // references `steps_`
+
+  // Drops real-time constraints. With KEYTIME, `transactions` lose their end times. Otherwise the
+  // one that began last loses its start time, because it may have read stale data. Returns whether
+  // anything changed.
+  bool relax_times(const std::vector<int32_t>& transactions, uint8_t kinds) {
+    bool is_new = false;
+    if (kinds & KEYTIME) {
+      for (int32_t t : transactions) is_new |= std::exchange(steps_.ended[t], FOREVER) != FOREVER;
+      return is_new;
+    }
+    int32_t last = -1;
+    for (int32_t t : transactions)
+      if (steps_.began[t] >= 0) last = std::max(last, t);
+    if (last >= 0) steps_.began[last] = -1;
+    return last >= 0;
+  }
+
+  std::vector<int32_t> without_junctions(const std::vector<int32_t>& nodes) const {
+    std::vector<int32_t> found;
+    for (int32_t node : nodes)
+      if (node < steps_.size()) found.push_back(node);
+    return found;
+  }
+};
+
+}  // namespace harness::transactions

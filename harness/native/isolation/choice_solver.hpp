@@ -1,0 +1,298 @@
+// A SAT solver for binary choices between sets of edges, subject to the graph staying acyclic.
+//
+// It uses conflict-driven clause learning (Marques-Silva & Sakallah 1999; Een & Sorensson 2003),
+// where a conflict is a cycle, as in MonoSAT (Bayless et al. 2015). In SAT terms a choice is a
+// variable and an option is a literal: choice c has the options 2c and 2c + 1.
+//
+// Choices can be added between calls to `decide`, so the caller pays only for the choices that it
+// needs. That is the reason for not using an off-the-shelf solver, which needs all pairs of writers
+// up front and learns of a cycle only after a complete assignment. `benchmarks/unordered.py
+// --solver` compares the two approaches.
+#pragma once
+#include "isolation/topological.hpp"
+
+namespace harness {
+
+using Interrupt = std::function<void()>;
+
+// One alternative of a choice: the edges that it adds.
+struct Option {
+  std::vector<std::pair<int32_t, int32_t>> edges;
+};
+
+class ChoiceSolver {
+ public:
+  explicit ChoiceSolver(TopologicalOrder& order) : order_(order) {}
+
+  size_t size() const { return options_.size() / 2; }
+
+  int64_t work() const { return work_ + order_.work(); }  // nodes and options visited so far
+
+  // Returns whether a choice is forced, independently of any decision that could be undone.
+  bool is_decided(size_t choice) const { return taken_[choice] >= 0 && level_[choice] == 0; }
+
+  // `preferred`: the option to try first.
+  void add(Option first, Option second, bool preferred) {
+    options_.push_back(std::move(first));
+    options_.push_back(std::move(second));
+    taken_.push_back(-1);
+    level_.push_back(0);
+    reason_.push_back(-1);
+    phase_.push_back(preferred);
+    seen_.push_back(0);
+    watched_.resize(options_.size());
+    unassigned_.push_back(static_cast<int32_t>(size()) - 1);
+  }
+
+  // Requires that at least one of `options` is taken. Each option becomes a choice whose other
+  // alternative adds no edges. `preferred` is the index of the option to try first.
+  void require(std::vector<Option> options, size_t preferred) {
+    auto first = static_cast<int32_t>(size());
+    if (options.size() == 1) {
+      int32_t node = options[0].edges[0].first;
+      // The alternative is a self-loop, which forces the only option.
+      return add(std::move(options[0]), {{{node, node}}}, false);
+    }
+    Clause clause;
+    for (size_t i = 0; i < options.size(); i++) {
+      clause.options.push_back(2 * static_cast<int32_t>(size()));
+      add(std::move(options[i]), {}, i != preferred);
+    }
+    for (int i : {0, 1})
+      watched_[clause.options[i]].push_back(static_cast<int32_t>(clauses_.size()));
+    clauses_.push_back(std::move(clause));
+    unassigned_.push_back(first + static_cast<int32_t>(preferred));
+  }
+
+  enum class Result : uint8_t { decided, impossible, out_of_budget };
+
+  // Decides all choices. `work` limits the nodes and options visited, in total over all calls.
+  Result decide(int64_t work, const Interrupt& interrupt) {
+    for (int64_t next_interrupt = 0;;) {
+      if (this->work() > work) return Result::out_of_budget;
+      if (this->work() > next_interrupt) {
+        interrupt();
+        next_interrupt = this->work() + WORK_PER_INTERRUPT;
+      }
+      int32_t conflict = propagate();
+      if (conflict >= 0) {
+        if (levels_.empty()) {
+          final_conflict_ = conflict;
+          return Result::impossible;
+        }
+        learn(conflict);
+        continue;
+      }
+      int32_t next = choose();
+      if (next < 0) return Result::decided;
+      levels_.push_back(trail_.size());
+      take(2 * next + phase_[next], -1);
+    }
+  }
+
+  // The unsatisfiable core after `impossible`: the choices and the cycle nodes that the proof uses.
+  struct Core {
+    std::vector<int32_t> choices, nodes;
+  };
+  Core core() const {
+    Core found;
+    std::vector<uint8_t> visited(clauses_.size());
+    std::vector<int32_t> work{final_conflict_};
+    visited[final_conflict_] = 1;
+    auto visit = [&](int32_t clause) {
+      if (clause >= 0 && !visited[clause]) {
+        visited[clause] = 1;
+        work.push_back(clause);
+      }
+    };
+    while (!work.empty()) {
+      const Clause& clause = clauses_[work.back()];
+      work.pop_back();
+      for (int32_t option : clause.options) {
+        found.choices.push_back(option / 2);
+        visit(reason_[option / 2]);
+      }
+      for (int32_t each : clause.from) visit(each);
+      found.nodes.insert(found.nodes.end(), clause.nodes.begin(), clause.nodes.end());
+    }
+    return found;
+  }
+
+ private:
+  // A disjunction of options. `nodes` is the cycle that gave rise to the clause, and `from` lists
+  // the clauses that it was learned from.
+  struct Clause {
+    std::vector<int32_t> options, nodes, from;
+  };
+
+  static constexpr int64_t WORK_PER_INTERRUPT = 1'000'000;
+
+  TopologicalOrder& order_;
+  std::vector<Option> options_;  // two for each choice
+  std::vector<int8_t> taken_;    // by choice: the option taken (0 or 1), or -1
+  std::vector<int32_t> level_, reason_;
+  std::vector<uint8_t> phase_, seen_;
+  std::vector<int32_t> unassigned_;  // a stack of the choices that may be unassigned
+  std::vector<Clause> clauses_;
+  std::vector<std::vector<int32_t>> watched_;  // by option: the clauses that watch it
+  std::vector<int32_t> trail_;                 // the options taken, in order
+  // The trail's size before each decision; the edge count before each option on the trail.
+  std::vector<size_t> levels_, edge_counts_;
+  size_t propagated_ = 0;  // the length of the trail's propagated prefix
+  int64_t work_ = 0;       // clause options visited
+  int32_t final_conflict_ = -1;
+
+  bool is_taken(int32_t option) const { return taken_[option / 2] == option % 2; }
+  bool is_rejected(int32_t option) const { return taken_[option / 2] == 1 - option % 2; }
+
+  void take(int32_t option, int32_t reason) {
+    int32_t choice = option / 2;
+    taken_[choice] = static_cast<int8_t>(option % 2);
+    phase_[choice] = option % 2;
+    level_[choice] = static_cast<int32_t>(levels_.size());
+    reason_[choice] = reason;
+    trail_.push_back(option);
+  }
+
+  int32_t choose() {
+    while (!unassigned_.empty()) {
+      int32_t choice = unassigned_.back();
+      unassigned_.pop_back();
+      if (taken_[choice] < 0) return choice;
+    }
+    return -1;
+  }
+
+  // Adds the edges of the options taken, and runs unit propagation. Returns a conflicting clause,
+  // or -1.
+  int32_t propagate() {
+    while (propagated_ < trail_.size()) {
+      int32_t option = trail_[propagated_];
+      edge_counts_.resize(propagated_);
+      edge_counts_.push_back(order_.added());
+      propagated_++;
+      for (auto [from, to] : options_[option].edges) {
+        auto path = order_.add(from, to, option);
+        if (!path.empty()) return add_cycle_clause(option, path);
+      }
+      if (int32_t conflict = update_watches(option ^ 1); conflict >= 0) return conflict;
+    }
+    return -1;
+  }
+
+  int32_t add_cycle_clause(int32_t option, const std::vector<TopologicalOrder::PathStep>& path) {
+    Clause clause;
+    clause.options.push_back(option ^ 1);
+    for (const auto& [node, cause] : path) {
+      clause.nodes.push_back(node);
+      if (cause >= 0) clause.options.push_back(cause ^ 1);
+    }
+    std::sort(clause.options.begin(), clause.options.end());
+    clause.options.erase(std::unique(clause.options.begin(), clause.options.end()),
+                         clause.options.end());
+    clauses_.push_back(std::move(clause));
+    return static_cast<int32_t>(clauses_.size()) - 1;
+  }
+
+  // Finds a new option to watch for each clause that watched `rejected`. Returns a conflicting
+  // clause, or -1.
+  int32_t update_watches(int32_t rejected) {
+    std::vector<int32_t>& watchers = watched_[rejected];
+    work_ += static_cast<int64_t>(watchers.size());
+    size_t kept = 0;
+    for (size_t i = 0; i < watchers.size(); i++) {
+      int32_t clause_id = watchers[i];
+      std::vector<int32_t>& options = clauses_[clause_id].options;
+      if (options[0] == rejected) std::swap(options[0], options[1]);
+      if (is_taken(options[0])) {
+        watchers[kept++] = clause_id;
+        continue;
+      }
+      size_t other = 2;
+      while (other < options.size() && is_rejected(options[other])) other++;
+      work_ += static_cast<int64_t>(other) - 2;  // a clause can have thousands of options
+      if (other < options.size()) {
+        std::swap(options[1], options[other]);
+        watched_[options[1]].push_back(clause_id);
+        continue;
+      }
+      watchers[kept++] = clause_id;
+      if (is_rejected(options[0])) {
+        while (++i < watchers.size()) watchers[kept++] = watchers[i];
+        watchers.resize(kept);
+        return clause_id;
+      }
+      take(options[0], clause_id);
+    }
+    watchers.resize(kept);
+    return -1;
+  }
+
+  // Learns a clause from a conflict (first unique implication point), backjumps, and takes the
+  // option that the clause asserts.
+  void learn(int32_t conflict) {
+    Clause learned;
+    learned.options.push_back(-1);
+    int32_t conflict_level = 0;  // may be below the current decision level
+    for (int32_t option : clauses_[conflict].options)
+      conflict_level = std::max(conflict_level, level_[option / 2]);
+    backtrack(conflict_level);
+    int32_t unresolved = 0, clause = conflict;
+    std::vector<int32_t> marked;
+    size_t at = trail_.size();
+    while (true) {
+      learned.from.push_back(clause);
+      work_ +=
+          static_cast<int64_t>(clauses_[clause].options.size() + clauses_[clause].nodes.size());
+      for (int32_t option : clauses_[clause].options) {
+        int32_t choice = option / 2;
+        if (seen_[choice] || is_taken(option)) continue;
+        seen_[choice] = 1;
+        marked.push_back(choice);
+        if (level_[choice] == 0) {
+          if (reason_[choice] >= 0) learned.from.push_back(reason_[choice]);
+        } else if (level_[choice] == conflict_level) {
+          unresolved++;
+        } else {
+          learned.options.push_back(option);
+        }
+      }
+      while (!seen_[trail_[--at] / 2] || level_[trail_[at] / 2] != conflict_level) {
+      }
+      clause = reason_[trail_[at] / 2];
+      if (--unresolved == 0) break;
+    }
+    learned.options[0] = trail_[at] ^ 1;
+    for (int32_t choice : marked) seen_[choice] = 0;
+    int32_t backjump_level = 0;
+    for (size_t i = 1; i < learned.options.size(); i++) {
+      int32_t level = level_[learned.options[i] / 2];
+      if (level <= backjump_level) continue;
+      backjump_level = level;
+      std::swap(learned.options[1], learned.options[i]);
+    }
+    backtrack(backjump_level);
+    auto clause_id = static_cast<int32_t>(clauses_.size());
+    int32_t asserted = learned.options[0];
+    if (learned.options.size() > 1)
+      for (int i : {0, 1}) watched_[learned.options[i]].push_back(clause_id);
+    clauses_.push_back(std::move(learned));
+    take(asserted, clause_id);
+  }
+
+  // Undoes all options taken above decision level `level`.
+  void backtrack(int32_t level) {
+    if (static_cast<size_t>(level) >= levels_.size()) return;
+    size_t count = levels_[level];
+    if (propagated_ > count) order_.truncate(edge_counts_[count]);
+    for (size_t i = trail_.size(); i-- > count;) {
+      taken_[trail_[i] / 2] = -1;
+      unassigned_.push_back(trail_[i] / 2);
+    }
+    trail_.resize(count);
+    levels_.resize(level);
+    propagated_ = std::min(propagated_, count);
+  }
+};
+
+}  // namespace harness

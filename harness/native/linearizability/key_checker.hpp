@@ -1,0 +1,339 @@
+// Checks the linearizability of a history one key at a time, which is sound because linearizability
+// is a local property.
+//
+// Each key goes to the zone algorithm first, and to the search if that cannot decide it. Searches
+// run in rounds with a growing budget, so that one hard key does not hide an easy violation in
+// another. The verdicts do not depend on the number of threads.
+#pragma once
+#include <atomic>
+#include <condition_variable>
+#include <memory>
+#include <mutex>
+#include <numeric>
+#include <thread>
+
+#include "linearizability/grouped.hpp"
+#include "linearizability/search.hpp"
+#include "linearizability/threads.hpp"
+#include "linearizability/zones.hpp"
+
+namespace harness {
+
+// The input: a history as parallel arrays.
+struct Columns {
+  std::span<const int64_t> call, ret;    // `ret` is INT64_MAX for an unknown outcome
+  std::span<const int32_t> key;          // ids from 0; empty if there is a single key
+  std::span<const int32_t> distinct_op;  // by row; empty if every row is its own distinct operation
+  std::span<const int32_t> requires_, installs;  // by distinct operation; see `Op`
+  int32_t states;                                // the number of states; 0 is the initial state
+};
+
+struct Options {
+  Budget budget;
+  // Whether to try the zone algorithm, and whether a valid verdict includes a linearization.
+  bool zones, orders;
+  int threads;
+};
+
+class KeyChecker {
+ public:
+  KeyChecker(const Columns& columns, ModelCallbacks* callbacks, const Options& options)
+      : columns_(columns), callbacks_(callbacks), options_(options), grouped_(group_by_key()) {}
+
+  // Returns the number of operations that can affect the result.
+  size_t operations() const { return grouped_.items.size(); }
+
+  // Returns a verdict per key. `poll` runs only on the calling thread, and may throw to interrupt
+  // the check.
+  std::vector<Verdict> check(const Poll& poll) {
+    Verdict not_started;
+    not_started.how = "time";
+    verdicts_.assign(keys_, not_started);
+    searches_.resize(keys_);
+    std::vector<int32_t> undecided(keys_);
+    std::iota(undecided.begin(), undecided.end(), 0);
+    std::stable_sort(undecided.begin(), undecided.end(),
+                     [&](int32_t a, int32_t b) { return size(a) < size(b); });
+    int64_t round_budget = FIRST_ROUND_CONFIGURATIONS, spent = 0;
+    bool first = true;
+    while (!undecided.empty()) {
+      int64_t left = options_.budget.configurations - spent;
+      if (left <= 0) break;
+      if (const char* why = first ? nullptr : poll()) {
+        for (int32_t k : undecided) verdicts_[k].how = why;
+        break;
+      }
+      int64_t fair_share =
+          first ? left : std::max<int64_t>(1, left / static_cast<int64_t>(undecided.size()));
+      Budget budget{std::min(round_budget, fair_share), options_.budget.bytes};
+      run_round(undecided, budget, first, poll);
+      bool refuted = false;
+      std::vector<int32_t> remaining;
+      spent = 0;
+      for (int32_t k : undecided) {
+        const Verdict& v = verdicts_[k];
+        refuted = refuted || v.valid == 0;
+        if (is_out_of_budget(v)) remaining.push_back(k);
+      }
+      for (const Verdict& v : verdicts_) spent += v.configurations;
+      if (refuted) break;
+      undecided = std::move(remaining);
+      if (round_budget < MAX_ROUND_CONFIGURATIONS) round_budget *= 8;
+      first = false;
+    }
+    return std::move(verdicts_);
+  }
+
+ private:
+  static constexpr int64_t FIRST_ROUND_CONFIGURATIONS = 20'000,
+                           MAX_ROUND_CONFIGURATIONS = 1ll << 50;
+  static constexpr size_t MIN_PARALLEL_OPS = 20'000;  // fewer operations do not justify threads
+
+  struct KeySearch {  // a search together with the data that it references
+    Partition partition;
+    StateMap states;
+    Plan plan;
+    std::unique_ptr<AnySearch> search;
+    int64_t suspended_bytes = 0;  // its memory use when it was suspended
+  };
+  struct Worker {
+    Zones zones;
+    std::unique_ptr<KeySearch> spare;
+  };
+
+  const Columns& columns_;
+  ModelCallbacks* callbacks_;
+  Options options_;
+  int32_t keys_ = 1;
+  bool plain_ = false;  // no operation requires OPAQUE or all_but()
+  Grouped<Op> grouped_;
+  std::vector<Verdict> verdicts_;
+  std::vector<std::unique_ptr<KeySearch>> searches_;
+  std::atomic<int64_t> suspended_bytes_ = 0;  // total of the suspended `searches_`
+
+  int32_t size(int32_t k) const { return grouped_.begin[k + 1] - grouped_.begin[k]; }
+  int32_t row(int32_t k, int32_t i) const { return grouped_.row[grouped_.begin[k] + i]; }
+
+  // Groups the operations by key. Drops operations of unknown outcome that cannot change the state.
+  Grouped<Op> group_by_key() {
+    size_t n = columns_.call.size();
+    plain_ = std::all_of(columns_.requires_.begin(), columns_.requires_.end(),
+                         [](int32_t r) { return r >= ANY; });
+    Ranks ranks(columns_.call, columns_.ret);
+    for (int32_t k : columns_.key) keys_ = std::max(keys_, k + 1);
+    auto distinct_op = [&](size_t i) {
+      return columns_.distinct_op.empty() ? i : static_cast<size_t>(columns_.distinct_op[i]);
+    };
+    auto constrains = [&](size_t i) {
+      if (columns_.ret[i] != INT64_MAX) return true;
+      int32_t requires_ = columns_.requires_[distinct_op(i)],
+              installs = columns_.installs[distinct_op(i)];
+      return requires_ == OPAQUE || (installs != KEEP && installs != requires_);
+    };
+    return Grouped<Op>(columns_.key, keys_, n, options_.threads, constrains, [&](size_t i) -> Op {
+      int32_t requires_ = columns_.requires_[distinct_op(i)],
+              installs = columns_.installs[distinct_op(i)];
+      return {ranks.call(i), ranks.ret(i), requires_,
+              installs == requires_ && requires_ >= 0 ? KEEP : installs};
+    });
+  }
+
+  // Returns the operations of key `k`, sorted by call, with their states renumbered densely in
+  // place.
+  Partition partition(int32_t k, StateMap& states) {
+    Partition p;
+    auto n = static_cast<size_t>(size(k));
+    p.ops = grouped_.items.subspan(grouped_.begin[k], n);
+    p.row = grouped_.row.subspan(grouped_.begin[k], n);
+    auto by_call = [](const Op& a, const Op& b) { return a.call < b.call; };
+    if (!std::is_sorted(p.ops.begin(), p.ops.end(), by_call)) {
+      std::vector<std::pair<Op, int32_t>> both;
+      for (size_t i = 0; i < n; i++) both.push_back({p.ops[i], p.row[i]});
+      std::sort(both.begin(), both.end(),
+                [&](auto& a, auto& b) { return by_call(a.first, b.first); });
+      for (size_t i = 0; i < n; i++) std::tie(p.ops[i], p.row[i]) = both[i];
+    }
+    bool single_key = keys_ == 1;
+    if (single_key) {
+      states.begin_with_all(columns_.states);
+    } else {
+      states.begin();
+    }
+    if (single_key && plain_) return p;
+    for (Op& op : p.ops) {
+      if (op.req == OPAQUE) {
+        p.opaque = true;
+        continue;
+      }
+      p.all_buts = p.all_buts || is_all_but(op.req);
+      if (single_key) continue;
+      if (is_all_but(op.req)) {
+        op.req = all_but(states.of(-3 - op.req));
+      } else if (op.req >= 0) {
+        op.req = states.of(op.req);
+      }
+      if (op.ins >= 0) op.ins = states.of(op.ins);
+    }
+    return p;
+  }
+
+  template <int WORDS>
+  std::unique_ptr<AnySearch> make_sized_search(KeySearch& d) const {
+    return std::make_unique<Search<WORDS>>(d.partition, d.plan, d.states, callbacks_,
+                                           options_.orders);
+  }
+
+  // Picks the narrowest bit set that has a bit for each concurrent operation.
+  std::unique_ptr<AnySearch> make_search(KeySearch& d) const {
+    if (d.plan.slots <= 64) return make_sized_search<1>(d);
+    if (d.plan.slots <= 128) return make_sized_search<2>(d);
+    if (d.plan.slots <= 256) return make_sized_search<4>(d);
+    if (d.plan.slots <= 1024) return make_sized_search<16>(d);
+    return nullptr;
+  }
+
+  Verdict start(int32_t k, Worker& worker, Budget budget, const Poll& poll) {
+    if (!worker.spare) worker.spare = std::make_unique<KeySearch>();
+    KeySearch& d = *worker.spare;
+    d.partition = partition(k, d.states);
+    Verdict v;
+    v.how = "not decided";
+    if (std::all_of(d.partition.ops.begin(), d.partition.ops.end(),
+                    [](const Op& op) { return op.ret == NEVER; })) {
+      v.valid = 1;
+      v.how = size(k) ? "nothing completed" : "nothing to check";
+      return v;
+    }
+    if (options_.zones) v = worker.zones.check(d.partition, d.states.size());
+    if (v.valid >= 0) return v;
+    d.plan.make(d.partition);
+    d.search = make_search(d);
+    if (!d.search) {
+      v.how = "more than 1024 operations open at once";
+      return v;
+    }
+    v = d.search->run(budget, poll);
+    if (is_out_of_budget(v)) {
+      suspend(k, std::move(worker.spare));
+    } else {
+      d.search.reset();
+    }
+    return v;
+  }
+
+  static bool is_out_of_budget(const Verdict& v) {
+    return v.valid < 0 && std::string_view(v.how) == "configurations";
+  }
+
+  // Suspends a search until the next round. If that would exceed the memory budget, the search is
+  // discarded and starts over in that round.
+  void suspend(int32_t k, std::unique_ptr<KeySearch> d) {
+    d->suspended_bytes = d->search->bytes() + d->states.bytes();
+    if ((suspended_bytes_ += d->suspended_bytes) <= options_.budget.bytes) {
+      searches_[k] = std::move(d);
+    } else {
+      suspended_bytes_ -= d->suspended_bytes;
+      restore(d->partition, d->states);
+    }
+  }
+
+  // Undoes the renumbering of states by `partition()`.
+  static void restore(Partition& p, const StateMap& states) {
+    for (Op& op : p.ops) {
+      if (op.req == OPAQUE) continue;
+      if (is_all_but(op.req)) {
+        op.req = all_but(states.global(-3 - op.req));
+      } else if (op.req >= 0) {
+        op.req = states.global(op.req);
+      }
+      if (op.ins >= 0) op.ins = states.global(op.ins);
+    }
+  }
+
+  void decide(int32_t k, Worker& worker, Budget budget, bool first, const Poll& poll) {
+    Verdict v;
+    if (auto d = std::move(searches_[k])) {
+      suspended_bytes_ -= d->suspended_bytes;
+      v = d->search->run(budget, poll);
+      if (is_out_of_budget(v)) suspend(k, std::move(d));
+    } else {
+      if (!first) budget.configurations += verdicts_[k].configurations;  // that work was discarded
+      v = start(k, worker, budget, poll);
+    }
+    for (int32_t& i : v.order) i = row(k, i);
+    if (v.stuck >= 0) v.stuck = row(k, v.stuck);
+    verdicts_[k] = std::move(v);
+  }
+
+  // Runs every undecided key once.
+  //
+  // The first round tries all keys. Later rounds stop at the first invalid key, and discard the
+  // results for keys after it, so that the set of decided keys does not depend on thread
+  // scheduling.
+  void run_round(const std::vector<int32_t>& undecided, Budget budget, bool first,
+                 const Poll& poll) {
+    auto threads = callbacks_ ? 1 : std::min<size_t>(options_.threads, undecided.size());
+    if (threads <= 1 || operations() < MIN_PARALLEL_OPS) {
+      Worker worker;
+      for (int32_t k : undecided) {
+        decide(k, worker, budget, first, poll);
+        if (!first && verdicts_[k].valid == 0) return;
+      }
+      return;
+    }
+    auto before = verdicts_;
+    std::atomic<size_t> next = 0, refuted = undecided.size();
+    std::atomic<bool> stop = false;
+    std::mutex mutex;
+    std::condition_variable done;
+    size_t running = threads;
+    std::exception_ptr failed;
+    auto work = [&] {
+      Worker worker;
+      try {
+        for (size_t at; (at = next++) < undecided.size() && at < refuted && !stop;) {
+          Poll should_stop = [&, at]() -> const char* {
+            return stop ? "time" : at > refuted ? "stopped" : nullptr;
+          };
+          decide(undecided[at], worker, budget, first, should_stop);
+          if (first || verdicts_[undecided[at]].valid != 0) continue;
+          size_t known = refuted;
+          while (at < known && !refuted.compare_exchange_weak(known, at)) {
+          }
+        }
+      } catch (...) {
+        std::lock_guard lock(mutex);
+        if (!failed) failed = std::current_exception();
+        stop = true;
+      }
+      std::lock_guard lock(mutex);
+      running--;
+      done.notify_one();
+    };
+    ThreadGroup pool;
+    for (size_t i = 0; i < threads; i++) pool.start(work);
+    std::unique_lock lock(mutex);
+    while (running > 0) {
+      done.wait_for(lock, std::chrono::milliseconds(50));
+      lock.unlock();
+      try {
+        const char* why = poll();
+        if (why) stop = true;
+      } catch (...) {
+        stop = true;
+        lock.lock();
+        if (!failed) failed = std::current_exception();
+        lock.unlock();
+      }
+      lock.lock();
+    }
+    lock.unlock();
+    pool.join();
+    if (failed) std::rethrow_exception(failed);
+    if (first) return;
+    for (size_t at = refuted + 1; at < undecided.size(); at++)
+      verdicts_[undecided[at]] = before[undecided[at]];
+  }
+};
+
+}  // namespace harness

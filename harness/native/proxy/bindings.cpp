@@ -1,0 +1,70 @@
+#include "proxy/bindings.hpp"
+
+#include <nanobind/stl/string.h>
+#include <nanobind/stl/tuple.h>
+#include <nanobind/stl/vector.h>
+
+#include <type_traits>
+
+#include "proxy/traffic.hpp"
+
+namespace nb = nanobind;
+using namespace harness;
+
+namespace {
+
+// Wraps a method so that it releases the GIL while it waits for the proxy thread.
+template <typename Result, typename... Args>
+auto without_gil(Result (Traffic::*method)(Args...)) {
+  return [method](Traffic& self, std::decay_t<Args>... args) {
+    nb::gil_scoped_release released;
+    return (self.*method)(args...);
+  };
+}
+
+}  // namespace
+
+void bind_proxy(nb::module_& m) {
+  nb::class_<Traffic>(m, "Traffic")
+      .def(nb::init<uint64_t>(), nb::arg("seed"))
+      .def("flow", without_gil(&Traffic::flow))
+      .def("accept", without_gil(&Traffic::accept), nb::arg("fd"), nb::arg("there"),
+           nb::arg("back"), nb::arg("node"))
+      .def("waits", without_gil(&Traffic::waits), nb::arg("connection"))
+      .def("connect", without_gil(&Traffic::connect), nb::arg("connection"), nb::arg("fd"))
+      .def("reset", without_gil(&Traffic::reset), nb::arg("connection"))
+      .def("reset_all", without_gil(&Traffic::reset_all), nb::arg("there"))
+      .def("silence", without_gil(&Traffic::silence), nb::arg("there"), nb::arg("silent"))
+      .def("cut", without_gil(&Traffic::cut), nb::arg("flows"))
+      .def("shape", without_gil(&Traffic::shape), nb::arg("flow"), nb::arg("delay_s"),
+           nb::arg("jitter_s"), nb::arg("bytes_per_s"))
+      .def("drop", without_gil(&Traffic::drop), nb::arg("flow"))
+      .def("stats", without_gil(&Traffic::stats), nb::arg("flow"))
+      .def(
+          "rename",
+          [](Traffic& self, const nb::object& rename) {
+            // The proxy thread copies the function without the GIL, so it must not touch the Python
+            // refcount.
+            auto shared = std::make_shared<nb::object>(rename);
+            RewriteAddresses callback = [shared](const std::string& process,
+                                                 const std::string& reply) {
+              nb::gil_scoped_acquire gil;
+              try {
+                auto rewritten = nb::cast<nb::bytes>(
+                    (*shared)(process.c_str(), nb::bytes(reply.data(), reply.size())));
+                return std::string(rewritten.c_str(), rewritten.size());
+              } catch (nb::python_error& e) {
+                e.discard_as_unraisable("a reply that names servers");
+                return reply;
+              }
+            };
+            nb::gil_scoped_release released;
+            self.rename(callback);
+          },
+          nb::arg("rename"))
+      .def("end", without_gil(&Traffic::end))
+      .def("record", without_gil(&Traffic::record), nb::arg("fd"), nb::arg("most_bytes"),
+           nb::arg("most_commands"))
+      .def("heard", without_gil(&Traffic::heard))
+      .def("end_recording", without_gil(&Traffic::end_recording));
+}
